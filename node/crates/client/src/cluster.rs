@@ -52,7 +52,8 @@ impl<C: Channel> Client<C> {
         flag: Option<&'static str>,
     ) -> Result<pb::MemberAddResponse, Error> {
         let request = pb::MemberAddRequest { peer_urls, is_learner };
-        let response = self.call_with(flag, Mode::Write, request, "/etcdserverpb.Cluster/MemberAdd");
+        let response =
+            self.call_with(flag, Mode::Write, request, "/etcdserverpb.Cluster/MemberAdd");
         response.await.map_err(Error::of_call("add a member".to_owned()))
     }
 
@@ -95,12 +96,20 @@ impl<C: Channel> Client<C> {
     ///
     /// # Errors
     /// [`Error::Call`].
-    pub async fn member_promote_read_replica(&self, id: u64) -> Result<pb::MemberPromoteResponse, Error> {
+    pub async fn member_promote_read_replica(
+        &self,
+        id: u64,
+    ) -> Result<pb::MemberPromoteResponse, Error> {
         self.promote(id, Some(READ_REPLICA)).await
     }
 
-    async fn promote(&self, id: u64, flag: Option<&'static str>) -> Result<pb::MemberPromoteResponse, Error> {
-        let (request, path) = (pb::MemberPromoteRequest { id }, "/etcdserverpb.Cluster/MemberPromote");
+    async fn promote(
+        &self,
+        id: u64,
+        flag: Option<&'static str>,
+    ) -> Result<pb::MemberPromoteResponse, Error> {
+        let (request, path) =
+            (pb::MemberPromoteRequest { id }, "/etcdserverpb.Cluster/MemberPromote");
         let response = self.call_with(flag, Mode::Write, request, path).await;
         response.map_err(Error::of_call(format!("promote member {id:x}")))
     }

@@ -125,9 +125,11 @@ impl Roster {
                 !self.others_have(member, &peer_urls)
                     && self.change(member, |member| member.peer_urls = peer_urls)
             }
-            Command::Attributes { member, name, client_urls, .. } => self.change(member, |member| {
-                (member.name, member.client_urls) = (name, client_urls);
-            }),
+            Command::Attributes { member, name, client_urls, .. } => {
+                self.change(member, |member| {
+                    (member.name, member.client_urls) = (name, client_urls);
+                })
+            }
             _ => false,
         }
     }

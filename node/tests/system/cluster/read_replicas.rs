@@ -23,7 +23,140 @@ async fn is_ready(cluster: &Cluster, n: usize) -> bool {
     let (method, path) = ("GET".to_owned(), "/readyz".to_owned());
     let request = http::Request { method, path, headers: Vec::new(), body: None };
     let client = http::Client::new(&cluster.client_urls()[n]);
-    client.send(&request).await.unwrap().1 == b"ok\n"
+    // A replica that is cut off closes the connections that it has.
+    String::from_utf8(eventually(async || client.send(&request).await).await.1.to_vec()).unwrap()
+}
+
+async fn is_ready(cluster: &Cluster, n: usize) -> bool {
+    page(cluster, n, "GET", "/readyz").await
+        == "ok
+"
+}
+
+async fn lag_seconds(cluster: &Cluster) -> u64 {
+    let metrics = page(cluster, 3, "GET", "/metrics").await;
+    let lag = metrics.lines().find_map(|it| it.strip_prefix("revd_member_lag_seconds "));
+    lag.unwrap().parse().unwrap()
+}
+
+/// Three voters and the replica 3, whose links can be cut.
+async fn start_with_relays() -> (Cluster, Links) {
+    let (mut cluster, mut links) = (Cluster::configure(3, "http", &[]), Links::default());
+    cluster.flags.extend(["--read-replica", "--strict-reconfig-check=false"].map(String::from));
+    for n in 0..4 {
+        if n == 3 {
+            eventually(async || cluster.add(0, true).await).await;
+        }
+        let port = free_port();
+        cluster.members[n].flags.push(format!("--listen-peer-urls=http://127.0.0.1:{port}"));
+        cluster.start_member(n);
+        links.add(cluster.server(n).id(), cluster.members[n].ports.1, port).await;
+    }
+    put_with_retry(&mut cluster.kv(3).await, "key", "first").await;
+    (cluster, links)
+}
+
+/// Cuts links until `observe` has finished.
+async fn while_cut(links: &Links, cut: &[[usize; 2]], observe: impl Future<Output = ()>) {
+    tokio::select! {
+        biased;
+        () = links.cut(cut, Duration::from_secs(60), Sent::ArrivesLate) => panic!("timed out"),
+        () = observe => links.heal(),
+    }
+}
+
+/// A plain watch of `key`, which has been created.
+async fn watch(cluster: &mut Cluster, n: usize) -> tonic::Streaming<WatchResponse> {
+    let create = WatchCreateRequest { key: "key".into(), ..WatchCreateRequest::default() };
+    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let requests = tokio_stream::once(create).chain(tokio_stream::pending());
+    let mut client = WatchClient::new(cluster.connect(n).await);
+    let mut responses = client.watch(requests).await.unwrap().into_inner();
+    assert!(responses.next().await.unwrap().unwrap().created);
+    responses
+}
+
+#[tokio::test]
+async fn the_role_needs_no_flag_and_a_promotion_needs_a_confirmation() {
+    let mut cluster = Cluster::start(1);
+    put_with_retry(&mut cluster.kv(0).await, "key", "value").await;
+    let (voter, mut member) = (cluster.client_urls().remove(0), cluster.next_member().unwrap());
+    let revctl = |words: &str| {
+        let script = format!("revctl --endpoints {voter} {words} 2>&1 || echo failed");
+        shell(env!("CARGO_TARGET_TMPDIR").as_ref(), &script)
+    };
+    let added = revctl(&format!("member add m1 --read-replica --peer-urls {}", member.peer_url()));
+    assert!(added.contains("added as read replica") && !added.contains("ETCD_READ"), "{added}");
+    let id = added.split_whitespace().nth(1).unwrap();
+    member.initial_cluster =
+        format!("m0={},m1={}", cluster.members[0].peer_url(), member.peer_url());
+    cluster.members.push(member);
+    cluster.start_member(1);
+    put_with_retry(&mut cluster.kv(1).await, "key", "replica").await;
+    // The flag gives a learner the role, which outlasts the flag. Neither uses up --max-learners.
+    let flagged = add_learner(&mut cluster, &["--read-replica"]).await;
+    cluster.kill(flagged);
+    cluster.start_member(flagged);
+    put_with_retry(&mut cluster.kv(flagged).await, "key", "flagged").await;
+    let (_, learner) = cluster.add(0, true).await.unwrap();
+    cluster.remove(0, learner).await.unwrap();
+
+    assert_eq!(
+        revctl("member list")
+            .matches(
+                ", true, read replica
+"
+            )
+            .count(),
+        2
+    );
+    assert!(revctl("doctor").contains("Read replicas: m"));
+    let rejected = revctl(&format!("member promote {id}"));
+    assert!(rejected.contains(&format!("member promote --read-replica {id}`")), "{rejected}");
+    assert!(revctl(&format!("member promote --read-replica {id}")).contains("promoted in"));
+    assert_eq!(revctl("member list").matches("read replica").count(), 1);
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn a_replica_that_is_cut_off_closes_its_connections_until_it_is_back() {
+    let (mut cluster, links) = start_with_relays().await;
+    let mut responses = watch(&mut cluster, 3).await;
+    while_cut(&links, &[[3, 0], [3, 1], [3, 2]], async {
+        responses.next().await.unwrap().unwrap_err();
+        let rejected = page(&cluster, 3, "POST", "/v3/maintenance/status").await;
+        assert!(rejected.contains("cannot reach a leader"), "{rejected}");
+        let channel = tonic::transport::Endpoint::new(cluster.client_urls().remove(3)).unwrap();
+        let request = RangeRequest { key: "key".into(), serializable: true, ..Default::default() };
+        KvClient::new(channel.connect_lazy()).range(request).await.unwrap_err();
+        assert!(lag_seconds(&cluster).await >= 2);
+        let waits = page(&cluster, 3, "GET", "/livez?verbose").await;
+        assert!(waits.contains("the member waits: this read replica cannot reach"), "{waits}");
+    })
+    .await;
+    cluster.server(3).logs("accepts clients again").await;
+    put_with_retry(&mut cluster.kv(3).await, "key", "second").await;
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn a_replica_that_reaches_a_voter_stays_in_service() {
+    let (mut cluster, links) = start_with_relays().await;
+    let (mut responses, leader) = (watch(&mut cluster, 3).await, cluster.leader().await);
+    while_cut(&links, &[[3, leader]], async {
+        eventually(async || (cluster.leader().await != leader).then_some(()).ok_or("it stays"))
+            .await;
+        put_with_retry(&mut cluster.kv(leader).await, "key", "second").await;
+        assert_eq!(responses.next().await.unwrap().unwrap().decode_events().unwrap().len(), 1);
+    })
+    .await;
+
+    // Without a quorum, no other member would serve its clients better.
+    let mut kv = cluster.kv(3).await;
+    (0..3).filter(|n| *n != leader).for_each(|n| cluster.kill(n));
+    eventually(async || (lag_seconds(&cluster).await >= 7).then_some(()).ok_or("it lags less"))
+        .await;
+    assert_eq!(get(&mut kv, "key", true).await.as_deref(), Some("second"));
 }
 
 #[tokio::test]
@@ -63,7 +196,9 @@ async fn a_replica_without_its_leader_ends_watches_that_require_one_and_is_not_r
     assert!(responses.next().await.unwrap().unwrap().created);
     // Its connections stay open, as in a partition.
     cluster.server(0).signal(Signal::STOP);
-    assert_eq!(responses.next().await.unwrap().unwrap_err().message(), "etcdserver: no leader");
+    // Go's client resumes a watch after a lost connection, but not after this error.
+    assert_ne!(responses.next().await.unwrap().unwrap_err().message(), "etcdserver: no leader");
+    cluster.server(replica).logs("has closed its client connections").await;
     assert!(!is_ready(&cluster, replica).await);
     cluster.server(0).signal(Signal::CONT);
     put_with_retry(&mut cluster.kv(replica).await, "key", "value").await;

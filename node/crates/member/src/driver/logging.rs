@@ -663,7 +663,7 @@ pub(super) fn resigned(member: NodeId, transfer: Transfer) {
         Reason::Connectivity => tracing::warn!(
             "local-member-id" = member,
             "transferee-member-id" = to,
-            "a voter is cut off from this member, but not from another one; transferring \
+            "a peer is cut off from this member, but not from another one; transferring \
                  leadership; check the network between the members"
         ),
         _ => tracing::info!(

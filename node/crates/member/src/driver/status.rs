@@ -32,7 +32,8 @@ impl ServerHost {
         let raft = consensus.status();
         let applied = machine.applied();
         let is_learner = machine.configuration().is_learner(raft.id);
-        let is_read_replica = machine.members().is_read_replica(raft.id.0, self.shared.config.options.read_replica);
+        let is_read_replica =
+            machine.members().is_read_replica(raft.id.0, self.shared.config.options.read_replica);
         let mut cluster = self.shared.cluster.write();
         cluster.status = Status {
             term: applied.term.0,

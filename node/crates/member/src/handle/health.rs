@@ -35,6 +35,12 @@ impl Handle {
         self.shared.health.rejects_calls()
     }
 
+    /// See [`Monitor::is_detached`](revd_replica::health::Monitor::is_detached).
+    #[must_use]
+    pub fn is_detached(&self) -> bool {
+        self.shared.health.with(|monitor, now| monitor.is_detached(now))
+    }
+
     /// Resolves once the member is available, or once it is not; see [`Handle::is_unavailable`].
     pub async fn wait_for_availability(&self, is_available: bool) {
         let is_expected =

@@ -24,6 +24,11 @@ const GAUGES: &[Gauge<Handle>] = &[
     ("revd_is_read_replica", "Whether this member is a learner that serves clients.", |member| {
         member.status().is_read_replica.into()
     }),
+    (
+        "revd_member_lag_seconds",
+        "For how long this member has been unable to confirm that it has all committed entries.",
+        |member| (member.shared.health.with(|it, now| it.lag(now)) / 1_000_000_000) as i64,
+    ),
     ("etcd_server_quota_backend_bytes", "Storage quota in bytes.", |member| member.sizes().quota),
     ("etcd_mvcc_db_total_size_in_bytes", "Size of the database file in bytes.", |member| {
         member.sizes().db_size

@@ -16,7 +16,8 @@ use super::outcome::{PendingCall, to_call_error};
 use super::writes::Writes;
 use super::{CallError, Calls, Context, Effect, Event, Host};
 use crate::{
-    Applied, ApplyResult, Command, Consensus, Fatal, Member, Membership, Now, Reconfigured, Rejected,
+    Applied, ApplyResult, Command, Consensus, Fatal, Member, Membership, Now, Reconfigured,
+    Rejected,
 };
 
 /// How long a removed member keeps running, so that the remaining members can complete the change.

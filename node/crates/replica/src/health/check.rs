@@ -103,6 +103,11 @@ impl ReadCheck {
         idle.clamp(total / CATCHING_UP_DIVISOR, total).saturating_sub(self.allowance())
     }
 
+    /// For how long the current check has been due.
+    pub(super) fn pending(&self, now: Now) -> u64 {
+        now.since(self.due)
+    }
+
     /// For how long the first check has made no progress. It is 0 once that check has completed.
     pub(super) fn idle_at_startup(&self, now: Now) -> u64 {
         let first = self.running.as_ref().filter(|_| self.passed.is_none());

@@ -176,7 +176,8 @@ impl Monitor {
     ) -> Actions {
         self.work.end_iteration(consensus, machine, now);
         self.observe_raft(consensus, now);
-        self.is_read_replica = machine.members().is_read_replica(self.peers.me.0, self.options.is_read_replica);
+        self.is_read_replica =
+            machine.members().is_read_replica(self.peers.me.0, self.options.is_read_replica);
         let quota = self.options.quota.map_or(Quota::UNLIMITED, Quota::new);
         self.space.has_ample_quota = quota.is_ample(machine.store().quota_bytes());
         let timeout = self.options.election_timeout;
@@ -290,7 +291,7 @@ impl Monitor {
         self.own_delay(now).delay >= STALLED / 2
             || self.check.overdue(now) >= self.options.election_timeout / 4
             || self.is_cut_off(now)
-            || self.peers.voters(now).any(Report::is_stranded)
+            || self.peers.stranded(now).next().is_some()
             || self.leadership.needs_reports(self.check.allowance(), now)
             || self.space.has_foreign_alarm()
             || self.damaged_since.is_some()
@@ -320,7 +321,7 @@ impl Monitor {
         // A leader with bad links explains why others are cut off, even if theirs count as bad.
         let leader = self.leader_report(now);
         let blames_leader = leader.is_some_and(|it| it.has_bad_links);
-        let counts = |it: &&Report| it.is_stranded() && (blames_leader || !it.has_bad_links);
+        let counts = |it: &&Report| blames_leader || !it.has_bad_links;
         Report {
             priority: self.options.priority,
             delay: self.work.reported(now).max(self.own_delay(now).delay).max(last_write),
@@ -343,10 +344,28 @@ impl Monitor {
             suspends_priorities: self.leadership.suspends_priorities(now),
             // The leader must not promote a learner that has yet to apply its own addition.
             is_read_replica: self.is_read_replica || self.options.is_read_replica,
+            misses_leader: self.misses_leader(now),
             reached: self.peers.voters(now).count() as u32,
-            stranded: self.peers.voters(now).filter(counts).count() as u32,
+            stranded: self.peers.stranded(now).filter(counts).count() as u32,
             commit: self.commit.0,
         }
+    }
+
+    /// Whether this is a read replica whose clients should leave: it misses the leader, and reaches
+    /// no voter, or one that serves. If the voters have no leader either, moving would not help.
+    #[must_use]
+    pub fn is_detached(&self, now: Now) -> bool {
+        let mut voters = self.peers.voters(now).peekable();
+        self.is_read_replica
+            && self.misses_leader(now)
+            && (voters.peek().is_none() || voters.any(|report| report.is_served))
+    }
+
+    /// For how long the member has been unable to confirm that it has all committed entries, in
+    /// nanoseconds.
+    #[must_use]
+    pub fn lag(&self, now: Now) -> u64 {
+        self.check.pending(now)
     }
 
     /// Whether a peer had a fault when it last reported.
@@ -432,6 +451,10 @@ impl Monitor {
         let is_overdue = self.check.overdue(now) >= timeout / 2
             || self.check.idle_at_startup(now) >= STARTUP_TIMEOUTS * timeout;
         (is_overdue && self.is_leader_established(now)) || now < self.cut_off_until
+    }
+
+    fn misses_leader(&self, now: Now) -> bool {
+        self.role.role != Role::Leader && self.is_cut_off(now) && self.leader_report(now).is_none()
     }
 
     /// Whether the delays that the last election has caused are over, and their reports too.

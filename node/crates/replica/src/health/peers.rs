@@ -105,6 +105,15 @@ impl Peers {
         self.configuration.voters().iter().filter_map(move |id| self.current(*id, now))
     }
 
+    /// The current reports of the stranded members, for whose sake leadership may move. A read
+    /// replica that is only slow is not among them.
+    pub(super) fn stranded(&self, now: Now) -> impl Iterator<Item = &Report> {
+        let learners = self.configuration.learners().iter();
+        let learners = learners.filter_map(move |id| self.current(*id, now));
+        let replicas = learners.filter(|report| report.is_read_replica && report.misses_leader);
+        self.voters(now).chain(replicas).filter(|report| report.is_stranded())
+    }
+
     pub(super) fn others(&self) -> impl Iterator<Item = NodeId> {
         self.configuration.members().into_iter().filter(|id| *id != self.me)
     }

@@ -96,10 +96,12 @@ pub struct Report {
     pub suspends_priorities: bool,
     /// It is meant to stay a learner.
     pub is_read_replica: bool,
+    /// It is cut off, and knows no leader or gets no reports from it.
+    pub misses_leader: bool,
     /// The number of other voters whose reports it receives.
     pub reached: u32,
-    /// How many of those are cut off, although their own work is on time. Those with bad links
-    /// count only if the leader has bad links too.
+    /// How many of those, and of the read replicas, are cut off, although their own work is on
+    /// time. Those with bad links count only if the leader has bad links too.
     pub stranded: u32,
     /// Its commit index.
     pub commit: u64,

@@ -42,7 +42,7 @@ pub(crate) trait Member: Clone + Send + Sync + 'static {
         None
     }
 
-    /// Why the member has no leader, if it knows of a cause other than the network.
+    /// Why the member takes no part in its cluster, if it knows.
     fn waits(&self) -> Option<String> {
         None
     }

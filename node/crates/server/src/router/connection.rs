@@ -61,6 +61,10 @@ impl ClientPort {
         let context = ConnectionContext { account, identity_source, stopping: stopping.clone() };
         // Cleartext HTTP/2 is offered only on ports with gRPC. Clients do not expect it elsewhere.
         if is_http2 && (self.router.offer.has_grpc() || stream.is_secure()) {
+            // Any frame would make a gRPC client count the connection as established.
+            if self.router.gate.is_suspended() {
+                return;
+            }
             tokio::select! {
                 () = self.router.gate.pass(&stream) => {}
                 () = stopping.requested() => return,

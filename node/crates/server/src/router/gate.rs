@@ -4,8 +4,12 @@
 //! sends calls only to connected servers. A starting member therefore stays silent on HTTP/2
 //! connections, and clients use the other members meanwhile. HTTP/1.1 connections, which carry
 //! probes and metrics, are served immediately.
+//!
+//! The gate of a read replica that is cut off is *suspended*: it rejects all but those probes and
+//! metrics. Clients that try their endpoints in turn would wait at a silent one.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use revd_net::connection::Connection;
@@ -14,26 +18,60 @@ use tokio::sync::SetOnce;
 /// How often a waiting connection checks whether its client has disconnected.
 const DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// What a client of a suspended gate is told.
+pub(crate) const SUSPENDED: &str =
+    "revd: this read replica cannot reach a leader; use another member";
+
 /// A gate that starts closed and opens once. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Gate(Arc<SetOnce<()>>);
+pub(crate) struct Gate(Arc<State>);
+
+#[derive(Debug)]
+struct State {
+    opened: SetOnce<()>,
+    is_suspended: AtomicBool,
+    prefers_http1: Arc<AtomicBool>,
+}
+
+impl Default for State {
+    fn default() -> Self {
+        let prefers_http1 = Arc::new(AtomicBool::new(true));
+        Self { opened: SetOnce::new(), is_suspended: AtomicBool::new(false), prefers_http1 }
+    }
+}
 
 impl Gate {
     /// Opens the gate permanently.
     pub(crate) fn open(&self) {
         // An error means that it is open already.
-        let _ = self.0.set(());
+        let _ = self.0.opened.set(());
+        self.0.prefers_http1.store(self.is_suspended(), SeqCst);
     }
 
     /// Whether the gate is open.
     #[must_use]
     pub(crate) fn is_open(&self) -> bool {
-        self.0.initialized()
+        self.0.opened.initialized()
+    }
+
+    /// Returns whether it was suspended before.
+    pub(crate) fn set_suspended(&self, is_suspended: bool) -> bool {
+        self.0.prefers_http1.store(is_suspended || !self.is_open(), SeqCst);
+        self.0.is_suspended.swap(is_suspended, SeqCst)
+    }
+
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.0.is_suspended.load(SeqCst)
+    }
+
+    /// Set while HTTP/2 is not served. A probe over TLS usually offers both protocols.
+    pub(crate) fn prefers_http1(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.0.prefers_http1)
     }
 
     /// Waits up to `time` for the gate to open. Returns whether it is open.
     pub(crate) async fn opens_within(&self, time: Duration) -> bool {
-        self.is_open() || tokio::time::timeout(time, self.0.wait()).await.is_ok()
+        self.is_open() || tokio::time::timeout(time, self.0.opened.wait()).await.is_ok()
     }
 
     /// Waits until the gate opens or the client disconnects.
@@ -45,7 +83,7 @@ impl Gate {
         };
         if !self.is_open() {
             tokio::select! {
-                _ = self.0.wait() => {}
+                _ = self.0.opened.wait() => {}
                 () = gone => {}
             }
         }

@@ -128,13 +128,18 @@ impl Handler for Router {
 impl Router {
     /// Serves a request that is not a gRPC call.
     pub(super) async fn serve_http(&self, request: HttpRequest) -> Response<ResponseBody> {
-        if self.has_v2 && self.has_http_api() && v2::matches_path(request.head.uri.path()) {
+        let path = request.head.uri.path();
+        let is_v2 = self.has_v2 && self.has_http_api() && v2::matches_path(path);
+        let gateway =
+            self.gateway.as_ref().filter(|_| self.has_http_api() && gateway::matches_path(path));
+        if (is_v2 || gateway.is_some()) && self.gate.is_suspended() {
+            let failure = reply::failure(StatusCode::SERVICE_UNAVAILABLE, gate::SUSPENDED);
+            return failure.map(ResponseBody::from);
+        }
+        if is_v2 {
             return self.v2(request).await;
         }
-        if let Some(gateway) = &self.gateway
-            && self.has_http_api()
-            && gateway::matches_path(request.head.uri.path())
-        {
+        if let Some(gateway) = gateway {
             return self.json(gateway, request).await;
         }
         // Keep the body until the response is ready: if it is dropped, hyper closes the connection.

@@ -264,6 +264,7 @@ impl Startup<'_> {
             None => Box::pin(std::future::pending()),
         };
         let services = ports.attach(&member, migration.clone());
+        background.spawn(boxed(ports.suspension(member.clone())));
         ports.set_startup_step("waiting for the other members");
         report::serving(config, &member);
         let is_protected = root_password.is_none() || member.permissions().is_enabled();

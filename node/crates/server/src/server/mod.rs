@@ -16,6 +16,7 @@ mod report;
 mod root_password;
 mod set_aside;
 mod supervisor;
+mod suspension;
 mod validate;
 
 use std::net::SocketAddr;

@@ -5,7 +5,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use crate::transport::reply;
@@ -64,8 +63,6 @@ pub(super) struct Ports {
     budget: Budget,
     /// The task that supervises it, until this is dropped.
     _supervisor: JoinSet<()>,
-    /// Set while HTTP/2 waits at the gate. A probe over TLS usually offers both protocols.
-    prefers_http1: Arc<AtomicBool>,
     /// What `/metrics` reports about the archive.
     pub(super) archive: ArchiveStatus,
     /// Shuts down the client, metrics and console ports.
@@ -121,7 +118,6 @@ impl Ports {
             gate: Gate::default(),
             _supervisor: JoinSet::from_iter([boxed(budget.clone().supervise())]),
             budget,
-            prefers_http1: Arc::new(AtomicBool::new(true)),
             archive: ArchiveStatus::default(),
             stopper: Stopper::default(),
             peer_stopper: Stopper::default(),
@@ -194,7 +190,11 @@ impl Ports {
     /// Starts serving gRPC clients.
     pub(super) fn admit_clients(&self) {
         self.gate.open();
-        self.prefers_http1.store(false, Relaxed);
+    }
+
+    /// The task that rejects clients while `member` is a read replica that is cut off.
+    pub(super) fn suspension(&self, member: Handle) -> impl Future<Output = ()> + use<> {
+        super::suspension::run(member, self.gate.clone(), self.budget.clone())
     }
 
     /// The gRPC services; `None` before [`Self::attach`].
@@ -288,7 +288,7 @@ impl Ports {
     fn serve_clients(&self, listener: Listener, offer: Offer, bounds: Bounds) {
         let router = self.router(offer, Access::of(&self.config), self.gate.clone());
         let place = self.workers.clone().map_or(Place::Here, Place::Workers);
-        let listener = listener.preferring_http1(Arc::clone(&self.prefers_http1));
+        let listener = listener.preferring_http1(self.gate.prefers_http1());
         self.serve_with(listener, router, bounds, place);
     }
 

@@ -17,8 +17,8 @@ use revd_replica::entry::Tag;
 use revd_replica::{Caller, Command};
 
 use super::blocking;
-use super::header;
 use super::checks::ServiceContext;
+use super::header;
 use crate::auth::HashError;
 use crate::auth::TokenScope;
 use crate::auth::audit;

@@ -94,8 +94,12 @@ async fn send(
             let blob = chunk.split_to(len);
             remaining = remaining.saturating_sub(len as u64);
             let version = ETCD_VERSION.to_owned();
-            let response =
-                SnapshotResponse { header: header.take(), remaining_bytes: remaining, blob, version };
+            let response = SnapshotResponse {
+                header: header.take(),
+                remaining_bytes: remaining,
+                blob,
+                version,
+            };
             if responses.send(Ok(response)).await.is_err() {
                 return Ok(());
             }

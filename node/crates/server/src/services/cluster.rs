@@ -10,8 +10,8 @@ use revd_member::membership::{self, are_peer_urls};
 use revd_replica::auth::Refused;
 use revd_replica::{Caller, Command, Member, Membership};
 
-use super::header;
 use super::checks::ServiceContext;
+use super::header;
 use crate::auth::audit;
 use crate::bootstrap::added_member_id;
 use crate::errors::{self, EtcdError};

@@ -17,9 +17,9 @@ use revd_replica::{Command, Response};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::blocking::{self, Attempt};
-use super::header;
 use super::checks::{PendingCheck, ServiceContext};
 use super::deferred::{self, PrepareError, Reply, ResponseOutline};
+use super::header;
 use super::read_limit::ReadLimit;
 use super::slow_requests::{CallTimer, RequestSummary};
 use super::tenancy::Enforcer;
@@ -131,7 +131,8 @@ impl KvService {
             if let Some(check) = check? {
                 check.await?;
             }
-            let admit = |(limits, costs): (Arc<Enforcer>, _)| limits.admit_write(account, costs, deadline);
+            let admit =
+                |(limits, costs): (Arc<Enforcer>, _)| limits.admit_write(account, costs, deadline);
             if let Some(delay) = delay.or_else(|| unadmitted.and_then(admit)) {
                 delay.await?;
             }

@@ -106,7 +106,10 @@ async fn monitor_leader(handle: Handle, leader_monitor: Weak<LeaderMonitor>) {
             () = tokio::time::sleep(period) => {}
             () = handle.wait_for_availability(false), if !handle.is_unavailable() => {}
         }
-        let is_lost = handle.time_without_leader() >= Some(LEADERLESS_TIMEOUTS_MAX * period);
+        // A detached replica is about to close the connection. Clients resume their watches after
+        // that, but not after an error.
+        let is_lost = handle.time_without_leader() >= Some(LEADERLESS_TIMEOUTS_MAX * period)
+            && !handle.is_detached();
         let Some(leader_monitor) = leader_monitor.upgrade() else { return };
         for requirement in Requirement::ALL {
             if is_lost || !requirement.is_met_by(&handle) {

@@ -18,8 +18,8 @@ use revd_replica::{Applied, Caller, Command, Response};
 use tokio_stream::Stream;
 
 use super::blocking::{self, Attempt};
-use super::header;
 use super::checks::{LeaderLoss, PendingCheck, ServiceContext};
+use super::header;
 use super::writes::Write;
 use crate::auth::{CallerIdentity, random_bytes};
 use crate::errors::{self, EtcdError};

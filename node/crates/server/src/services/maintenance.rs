@@ -11,8 +11,8 @@ use revd_replica::{AlarmAction, AlarmType, Caller, Command, Response};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::blocking;
-use super::header;
 use super::checks::{self, ServiceContext};
+use super::header;
 use super::{backup, downgrade};
 use crate::ETCD_VERSION;
 use crate::auth::audit;

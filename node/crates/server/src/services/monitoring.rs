@@ -48,7 +48,9 @@ impl Member for ServerContext {
     }
 
     fn waits(&self) -> Option<String> {
-        self.member.waits()
+        let detached = "this read replica cannot reach a leader, so it rejects clients; check that \
+                        the voters run, and its links to their peer URLs";
+        self.member.waits().or_else(|| self.member.is_detached().then(|| detached.to_owned()))
     }
 
     fn facts(&self) -> MemberFacts {

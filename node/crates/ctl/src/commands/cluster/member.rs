@@ -119,7 +119,13 @@ fn is_linearizable(consistency: &str) -> Outcome<bool> {
     }
 }
 
-async fn add(context: &mut Context, arguments: Vec<String>, urls: &str, learner: bool, read_replica: bool) -> Outcome {
+async fn add(
+    context: &mut Context,
+    arguments: Vec<String>,
+    urls: &str,
+    learner: bool,
+    read_replica: bool,
+) -> Outcome {
     if let Some(url) = arguments.iter().skip(1).find(|argument| argument.contains("://")) {
         let message = format!("expected only a member name; did you mean --peer-urls={url}?");
         return Err(Failure::bad_arguments(message));
@@ -146,7 +152,8 @@ async fn add(context: &mut Context, arguments: Vec<String>, urls: &str, learner:
         variable("INITIAL_CLUSTER_STATE", "existing"),
     ];
     // Members of release 0.1.5 store no role.
-    lines.extend((read_replica && !added.is_read_replica).then(|| variable("READ_REPLICA", "true")));
+    lines
+        .extend((read_replica && !added.is_read_replica).then(|| variable("READ_REPLICA", "true")));
     print_change(&mut context.out, "MemberAddResponse", &response, &lines.join("\n"))
 }
 
@@ -245,7 +252,8 @@ fn print_list(out: &mut Output, response: &MemberListResponse) -> Outcome {
                 }
                 row
             });
-            let mut header = vec!["ID", "status", "name", "peer addrs", "client addrs", "is learner"];
+            let mut header =
+                vec!["ID", "status", "name", "peer addrs", "client addrs", "is learner"];
             header.extend(has_column.then_some("role"));
             out.rows(&header, &rows.collect::<Vec<_>>())
         }

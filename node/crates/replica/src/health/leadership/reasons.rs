@@ -5,7 +5,7 @@
 //! | a fault | the healthy voter with the longest log | it resigns |
 //! | a stall, while the quorum needs it | a healthier voter | it retries later |
 //! | damage, which lets it send no snapshot | an intact voter | it retries later |
-//! | a healthy voter is cut off from it | one that reaches both | it resigns |
+//! | a healthy voter or read replica is cut off from it | one that reaches both | it resigns |
 //! | priority | a settled voter with a higher one | it retries later |
 //!
 //! It is safe to resign, because a healthy majority has every committed entry, and can elect one of

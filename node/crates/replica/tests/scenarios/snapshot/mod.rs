@@ -103,7 +103,12 @@ impl Trio {
         let revision = base + count as i64 / 2;
         self.propose(Command::Compact { revision, physical: false });
         let name = format!("named at {base}");
-        self.propose(Command::Attributes { member: 1, name, client_urls: Vec::new(), is_read_replica: false });
+        self.propose(Command::Attributes {
+            member: 1,
+            name,
+            client_urls: Vec::new(),
+            is_read_replica: false,
+        });
         self.alarm(AlarmAction::Activate, 2 + base as u64 % 2);
         self.heartbeat();
     }

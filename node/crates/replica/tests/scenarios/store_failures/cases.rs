@@ -140,7 +140,10 @@ fn cluster(rich: &Sim) -> Vec<Case> {
     let (name, client_urls) = ("name".to_owned(), vec!["http://client".to_owned()]);
     let steps = vec![
         ("raise alarm", Alarm(AlarmAction::Activate)),
-        ("attributes", Plain(Command::Attributes { member: 3, name, client_urls, is_read_replica: false })),
+        (
+            "attributes",
+            Plain(Command::Attributes { member: 3, name, client_urls, is_read_replica: false }),
+        ),
         ("version", Plain(Command::ClusterVersion("3.6.0".to_owned()))),
         ("update member", Plain(Command::MemberUpdate { member: 3, peer_urls: peer(9).peer_urls })),
         ("add member", Members(Membership::Add(peer(5)))),

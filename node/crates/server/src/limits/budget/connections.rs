@@ -103,6 +103,11 @@ impl Budget {
         }))
     }
 
+    /// Closes all connections. Returns how many.
+    pub(crate) fn close_all(&self, why: &'static str) -> usize {
+        self.0.connections().iter().filter(|it| it.client.evict(why)).count()
+    }
+
     /// Closes the connections whose user and address are `chosen`, except one. Returns how many.
     pub(crate) fn disconnect(
         &self,

@@ -394,7 +394,9 @@ fn register(leader: &mut Running, responses: &[Report], request: u64) {
                 if members.others_have(member, peer_urls) { released } else { peer_urls.clone() };
             let (name, client_urls) = (name.clone(), Vec::new());
             match entry.name.is_empty() {
-                true => Some(Command::Attributes { member, name, client_urls, is_read_replica: false }),
+                true => {
+                    Some(Command::Attributes { member, name, client_urls, is_read_replica: false })
+                }
                 false => (entry.peer_urls != peer_urls)
                     .then_some(Command::MemberUpdate { member, peer_urls }),
             }
