@@ -65,7 +65,7 @@ interface Paged<Cursor> {
 export interface Member {
   id: Id;
   name: string;
-  role: 'leader' | 'follower' | 'learner';
+  role: 'leader' | 'follower' | 'learner' | 'read replica';
   state: 'up' | 'unreachable' | 'not-started';
   /** Whether it serves this console. */
   isLocal: boolean;
@@ -178,6 +178,8 @@ export interface Client {
 export type Lock = ShortKey & {
   /** The length of the whole queue. */
   length: number;
+  /** Whether the user may delete the holder's key. Its lease may have further keys. */
+  mayRevoke: boolean;
   /** `ttl` is unknown without a leader. */
   queue: { lease: Id; ttl: number | null; revision: Revision; preview: string }[];
 };
@@ -306,12 +308,12 @@ export interface Calls {
   /** Leaves alone the keys that have changed after `plannedAt`. `problem` says why it stopped. */
   undo: [
     UndoRequest & { plannedAt: Revision },
-    { done: number; left: number; problem: string | null },
+    { done: number; problem: string | null },
   ];
   compact: [{ revision: Revision }, Empty];
   'revoke-lease': [{ lease: Id }, Empty];
   'transfer-leadership': [{ member: Id }, Empty];
-  'promote-member': [{ member: Id }, Empty];
+  'promote-member': [{ member: Id; isReadReplica: boolean }, Empty];
   'remove-member': [{ member: Id }, Empty];
   'disarm-alarm': [{ member: Id; alarm: 'NOSPACE' | 'CORRUPT' }, Empty];
   disconnect: [

@@ -40,7 +40,11 @@ pub(super) async fn transfer(Context { client, arguments, .. }: &Context) -> Res
 }
 
 pub(super) async fn promote(Context { client, arguments, .. }: &Context) -> Result<Value> {
-    written(client.member_promote(arguments.id("member")?).await)
+    let id = arguments.id("member")?;
+    written(match arguments.flag("isReadReplica")? {
+        true => client.member_promote_read_replica(id).await,
+        false => client.member_promote(id).await,
+    })
 }
 
 pub(super) async fn remove(Context { client, arguments, .. }: &Context) -> Result<Value> {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use revd_api::etcdserverpb::StatusResponse;
 use revd_client::{Client, Keys};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -68,6 +69,13 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    /// Whether this member is a learner that serves no clients.
+    pub(super) fn is_plain_learner(&self, status: &StatusResponse) -> bool {
+        let own = status.header.unwrap_or_default().member_id;
+        status.is_learner
+            && !self.host.members().iter().any(|it| it.id == own && it.is_read_replica)
+    }
+
     pub(crate) async fn identify(
         shared: Arc<Shared>,
         host: Arc<dyn Host>,

@@ -2,7 +2,7 @@
 //! `NAME/LEASE`, attached to that lease, and the oldest key of a name holds the lock.
 
 use bytes::Bytes;
-use revd_client::KeyValue;
+use revd_client::{KeyValue, Keys};
 use serde_json::{Value, json};
 
 use super::Context;
@@ -49,6 +49,7 @@ pub(super) async fn list(context: &Context) -> Result<Value> {
 async fn describe(context: &Context, name: &Bytes, has_leader: &mut bool) -> Result<Option<Value>> {
     // Like the clients, this counts every key below the name as a member of the queue.
     let (oldest, length) = context.readable(name).oldest(&context.client, SHOWN_MAX).await?;
+    let may_revoke = oldest.first().is_some_and(|it| context.may_write(&Keys::one(it.key.clone())));
     let mut queue = Vec::new();
     for listed in oldest {
         // One request for each value, because they can be large.
@@ -71,5 +72,6 @@ async fn describe(context: &Context, name: &Bytes, has_leader: &mut bool) -> Res
         }));
     }
     let name = wire::short_key(&name[..name.len() - 1]);
-    Ok((length > 0).then(|| merge(name, json!({ "length": length, "queue": queue }))))
+    let details = json!({ "length": length, "mayRevoke": may_revoke, "queue": queue });
+    Ok((length > 0).then(|| merge(name, details)))
 }

@@ -43,8 +43,9 @@ pub(super) async fn usage(context: &Context) -> Result<Value> {
     let bytes = (status.db_size_in_use as usize).saturating_mul(MEMORY_FACTOR);
     // With a small budget, the current data is still shown.
     let memory = context.host.reserve(bytes.min(MEMORY_BYTES_MAX)).ok();
-    // A watch needs the permission for its whole range, and a learner serves none.
-    let replay = match memory.is_some() && context.may_read(&keys) && !status.is_learner {
+    // A watch needs the permission for its whole range, and a plain learner serves none.
+    let may_watch = context.may_read(&keys) && !context.is_plain_learner(&status);
+    let replay = match memory.is_some() && may_watch {
         true => Replay::new(client, keys, store::limits()).await,
         false => None,
     };

@@ -54,7 +54,7 @@ async fn plan(context: &Context, unchanged_since: Option<i64>) -> Result<Planned
     request.deletes_created = arguments.flag("deletesCreated")?;
     request.includes_leased = arguments.flag("includesLeased")?;
     let status = client.status().await?;
-    if status.is_learner {
+    if context.is_plain_learner(&status) {
         return Err(Kind::Failed.error("a learner cannot plan an undo; use a voter's console"));
     }
     let bytes =
@@ -89,7 +89,6 @@ pub(super) async fn show_plan(context: &Context) -> Result<Value> {
 
 pub(super) async fn apply(context: &Context) -> Result<Value> {
     let planned = plan(context, Some(context.arguments.revision("plannedAt")?)).await?;
-    let wanted = planned.plan.summary.writes() + planned.plan.summary.count(Action::Conflict);
     let is_cancelled = AtomicBool::new(false);
     let (report, outcome) = undo::apply(&context.client, planned.plan, &is_cancelled, drop).await;
     let is_unchanged = report.revisions.is_empty();
@@ -107,5 +106,5 @@ pub(super) async fn apply(context: &Context) -> Result<Value> {
         Ok(()) => (report.too_large.count > 0)
             .then(|| format!("{} keys exceed `--max-request-bytes`", report.too_large.count)),
     };
-    Ok(json!({ "done": report.done, "left": wanted - report.done, "problem": problem }))
+    Ok(json!({ "done": report.done, "problem": problem }))
 }

@@ -43,6 +43,7 @@ fn sentence(cluster: &Cluster, verdicts: &[Verdict]) -> String {
 fn member(cluster: &Cluster, member: &Member, local: u64, leader: u64) -> Value {
     let listed = member.listed.clone().unwrap_or_default();
     let role = match member.metric("etcd_server_is_leader") {
+        _ if member.is_read_replica() => "read replica",
         _ if listed.is_learner => "learner",
         Ok(1) => "leader",
         Err(_) if listed.id == leader => "leader",

@@ -13,11 +13,14 @@ export function memberName({ name, id, state, isLocal }) {
     isLocal && span('muted small optional', ' this member'), p('key muted optional', id));
 }
 
+/** @param {Pick<Member, 'role'>} member */
+export const isVoter = ({ role }) => role === 'leader' || role === 'follower';
+
 /** @param {Member} member */
 export function memberRole({ role, state }) {
   return div('row',
     // A voter that does not respond could have any role.
-    (state === 'up' || role === 'learner')
+    (state === 'up' || !isVoter({ role }))
       && badge(capitalized(role), role === 'leader' ? 'info' : ''),
     state === 'unreachable' && badge('Unreachable', 'critical'),
     state === 'not-started' && badge('Not started', 'warning'));

@@ -43,8 +43,8 @@ function apply(request, { plannedAt, writes, actions }) {
     label: `Change ${counted(writes, 'key')}`,
     isDestructive: true,
     async action() {
-      const { done, left, problem } = await call('undo', { ...request, plannedAt });
-      if (!problem && left === 0 && done >= writes) return `Changed ${counted(done, 'key')}.`;
+      const { done, problem } = await call('undo', { ...request, plannedAt });
+      if (!problem && done >= writes) return `Changed ${counted(done, 'key')}.`;
       throw new Error(`The undo changed ${number(done)} of ${counted(writes, 'key')}: `
         + `${problem ?? 'the others changed after the plan'}. Cancel to see a new plan.`);
     },

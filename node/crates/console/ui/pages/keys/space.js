@@ -7,6 +7,7 @@ import { prefixHref } from '../../components/tree.js';
 import { div, h, span, useRef, useState } from '../../lib/dom.js';
 import { counted, shortened, size } from '../../lib/format.js';
 import { useCall } from '../../lib/requests.js';
+import { keyHref } from '../../lib/route.js';
 import { compact } from './compaction.js';
 
 /** @import { Session, Usage } from '../../../api.js' */
@@ -67,9 +68,11 @@ function divide(nodes, ratio, show) {
 /** @param {string} prefix @param {Usage} node @param {string} classes */
 function tile(prefix, { name, isCut, bytes, historyBytes, keys }, classes) {
   const label = name ? shortened(name, 60) + (isCut ? '…' : '') : 'Small entries';
+  // Only the name of a prefix ends in the separator.
+  const link = isCut || name.endsWith('/') ? prefixHref : keyHref;
   return h(/** @type {string} */ (name ? 'a' : 'span'), {
     class: classes,
-    href: name ? prefixHref(prefix + name) : undefined,
+    href: name ? link(prefix + name) : undefined,
     title: `${label}: ${size(bytes - historyBytes)} in ${counted(keys, 'key')}, and `
       + `${size(historyBytes)} of history`,
     style: { '--history': `${100 * historyBytes / bytes}%` },

@@ -1,6 +1,6 @@
 // The operations on a member and on its alarms.
 
-import { memberName, memberRole } from '../../components/badges.js';
+import { isVoter, memberName, memberRole } from '../../components/badges.js';
 import { button } from '../../components/controls.js';
 import { confirm } from '../../components/dialog.js';
 import { badge, card, notice, table } from '../../components/display.js';
@@ -27,16 +27,22 @@ function quorum(voters) {
 function actions(member, members, denial) {
   const name = member.name || member.id;
   const request = { member: member.id };
-  const others = members.filter((other) => other !== member && other.role !== 'learner');
+  const others = members.filter((other) => other !== member && isVoter(other));
   const transfer = () => confirm(`Make ${name} the leader?`, () => ({
     content: p('', 'Writes wait briefly while the leadership moves.'),
     label: 'Transfer leadership',
     action: () => call('transfer-leadership', request).then(() => `${name} is the leader.`),
   }));
+  const isReadReplica = member.role === 'read replica';
   const promote = () => confirm(`Promote ${name} to a voting member?`, () => ({
-    content: quorum([...others, member]),
+    content: [
+      isReadReplica && notice('warning', 'It is a read replica. As a voter it counts towards the '
+        + 'quorum, so writes can wait for it. Only removing it undoes that.'),
+      quorum([...others, member]),
+    ],
     label: 'Promote',
-    action: () => call('promote-member', request).then(() => `Promoted ${name}.`),
+    action: () => call('promote-member', { ...request, isReadReplica })
+      .then(() => `Promoted ${name}.`),
   }));
   const remove = () => confirm(`Remove ${name} from the cluster?`, () => ({
     content: [
@@ -51,7 +57,7 @@ function actions(member, members, denial) {
   const ifUp = { denial: denial || (member.state === 'up' ? '' : 'The member is not up.') };
   return div('actions',
     member.role === 'follower' && button('Make leader', transfer, ifUp),
-    member.role === 'learner' && button('Promote', promote, ifUp),
+    !isVoter(member) && button('Promote', promote, ifUp),
     button('Remove', remove, { denial: denial || (others.length ? '' : 'It is the only voter.') }));
 }
 
