@@ -31,7 +31,9 @@ pub enum Error {
     /// `--data-dir` is not set, and only etcd's default directory has data.
     #[error(
         "{of_etcd} has the data of an etcd member, and revd's default directory {own} does not \
-         exist. To import that data, set --data-dir={of_etcd}; to start empty, set --data-dir={own}"
+         exist. To import that data, set --data-dir={}; to start empty, set --data-dir={}",
+        revd_net::fields::shell::shell_path(of_etcd),
+        revd_net::fields::shell::shell_path(own)
     )]
     DataOfEtcd {
         /// revd's default directory.

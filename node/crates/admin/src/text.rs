@@ -67,19 +67,6 @@ fn is_printable(character: char) -> bool {
     character.escape_debug().len() == 1 || format!(" {character}").escape_debug().count() == 2
 }
 
-/// Quotes a word for a shell, unless it needs no quotes. Backticks are escaped too, because
-/// messages enclose commands in them.
-pub fn shell_word(bytes: &[u8]) -> String {
-    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/.,:@_-".contains(byte);
-    match std::str::from_utf8(bytes) {
-        Ok(word) if !word.is_empty() && bytes.iter().all(is_plain) => word.to_owned(),
-        Ok(word) if !word.contains(|it: char| it.is_control() || it == '`') => {
-            format!("'{}'", word.replace('\'', r"'\''"))
-        }
-        _ => format!("$'{}'", hex(bytes)),
-    }
-}
-
 /// The lines that differ, after `-` or `+`, with three lines around them. `...` marks a gap.
 pub fn difference(old: &str, new: &str) -> Vec<String> {
     let diff = similar::TextDiff::configure().timeout(Duration::from_secs(1)).diff_lines(old, new);
@@ -116,11 +103,5 @@ mod tests {
             r#""\xe2\x82€\U000e0001\xc3""#
         );
         assert_eq!([0, 999, 24_576, 2 << 30].map(size), ["0 B", "999 B", "25 kB", "2.1 GB"]);
-    }
-
-    #[test]
-    fn words_are_quoted_for_the_shell() {
-        let words: [&[u8]; 4] = [b"/a/", b"", b"it's $x&", b"\xff\n"];
-        assert_eq!(words.map(shell_word), ["/a/", "''", r"'it'\''s $x&'", r"$'\xff\x0a'"]);
     }
 }

@@ -4,8 +4,8 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use revd_admin::text::shell_word;
 use revd_net::fields::redact;
+use revd_net::fields::shell::shell_word;
 
 use crate::globals::{DEFAULT_ENDPOINT, Globals};
 

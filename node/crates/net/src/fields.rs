@@ -4,6 +4,7 @@
 //! field to the log line as JSON, without encoding it again.
 
 pub mod redact;
+pub mod shell;
 
 use std::borrow::Cow;
 use std::error::Error;

@@ -1,7 +1,7 @@
 //! Writes the `revctl` commands of a remedy, so that they work where doctor has run.
 
 use super::{Cluster, Member};
-use crate::text::shell_word;
+use revd_net::fields::shell::shell_word;
 
 /// How the reader of a report reaches the cluster.
 #[derive(Clone, Debug, Default)]

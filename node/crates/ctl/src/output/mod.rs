@@ -84,6 +84,23 @@ impl Output {
         self.write(format!("{text}\n").as_bytes())
     }
 
+    /// Writes a line that has names in it. On a terminal it stays one line, from left to right.
+    pub(crate) fn name_line(&mut self, text: impl Display) -> Outcome {
+        self.names(text.to_string().as_bytes())?;
+        self.write(
+            b"
+",
+        )
+    }
+
+    /// Writes a part of such a line.
+    pub(crate) fn names(&mut self, bytes: &[u8]) -> Outcome {
+        match self.is_terminal {
+            true => self.write(terminal::escape_line(bytes).as_bytes()),
+            false => self.write(bytes),
+        }
+    }
+
     /// Writes text without a line break, in colour if the output is a terminal that allows it.
     pub(crate) fn styled(&mut self, style: Style, text: impl Display) -> Outcome {
         if !self.is_terminal || !terminal::allows_colour() {

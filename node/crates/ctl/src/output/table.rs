@@ -9,8 +9,15 @@ impl Output {
     /// Writes a table in the `table` format, and otherwise one line for each row.
     pub(crate) fn rows(&mut self, header: &[&str], rows: &[Vec<String>]) -> Outcome {
         match self.format {
-            Format::Table => self.write(draw(header, rows).as_bytes()),
-            _ => rows.iter().try_for_each(|row| self.line(row.join(", "))),
+            Format::Table => {
+                let escape = |cell: &String| match self.is_terminal {
+                    true => super::terminal::escape_line(cell.as_bytes()),
+                    false => cell.clone(),
+                };
+                let escaped = |row: &Vec<String>| row.iter().map(escape).collect();
+                self.write(draw(header, &Vec::from_iter(rows.iter().map(escaped))).as_bytes())
+            }
+            _ => rows.iter().try_for_each(|row| self.name_line(row.join(", "))),
         }
     }
 }

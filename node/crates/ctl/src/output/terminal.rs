@@ -8,13 +8,22 @@ use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 /// Replaces control characters, except line feeds and tabs, and invalid UTF-8 by `\xNN`.
 pub(crate) fn escape(bytes: &[u8]) -> String {
+    escape_if(bytes, |character| character.is_control() && !matches!(character, '\n' | '\t'))
+}
+
+/// Also replaces line feeds and direction marks, with which a name could imitate other output.
+pub(crate) fn escape_line(bytes: &[u8]) -> String {
+    escape_if(bytes, revd_net::fields::shell::is_control)
+}
+
+fn escape_if(bytes: &[u8], is_escaped: fn(char) -> bool) -> String {
     fn push_escaped(text: &mut String, bytes: &[u8]) {
         bytes.iter().for_each(|byte| write!(text, "\\x{byte:02x}").expect("a string can grow"));
     }
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
-            match character.is_control() && !matches!(character, '\n' | '\t') {
+            match is_escaped(character) {
                 true => push_escaped(&mut text, character.encode_utf8(&mut [0; 4]).as_bytes()),
                 false => text.push(character),
             }
@@ -73,5 +82,6 @@ mod tests {
     fn control_characters_and_invalid_bytes_are_escaped() {
         let escaped = escape(b"a\x1b[2J\r\xc2\x9b\xff\t\xc3\xa9\n");
         assert_eq!(escaped, "a\\x1b[2J\\x0d\\xc2\\x9b\\xff\t\u{e9}\n");
+        assert_eq!(escape_line("a\n\u{202e}\u{5d0}".as_bytes()), "a\\x0a\\xe2\\x80\\xae\u{5d0}");
     }
 }

@@ -134,7 +134,8 @@ pub enum DirectoryError {
     #[error(
         "this member's WAL is in {found}, not in --wal-dir {asked}. Revert the flag, or run \
          `mkdir -p {asked} && mv {found} {asked}/`",
-        found = found.display(), asked = asked.display()
+        found = revd_net::fields::shell::shell_path(found),
+        asked = revd_net::fields::shell::shell_path(asked)
     )]
     LogElsewhere {
         /// Where the WAL is.

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 
 use super::super::observation::{Cluster, Contact, Member};
 use super::list;
-use crate::text::shell_word;
+use revd_net::fields::shell::shell_word;
 
 /// How to give a member a new ID and a copy of the leader's data. `None` unless the other members
 /// are seen to have a quorum.

@@ -101,7 +101,7 @@ async fn enable(client: &Client<Connection>) -> Outcome {
 /// Prints the response to a change of a user or role.
 fn confirm(out: &mut Output, header: Option<ResponseHeader>, simple: impl AsRef<[u8]>) -> Outcome {
     match out.format {
-        Format::Simple => out.write(&[simple.as_ref(), b"\n"].concat()),
+        Format::Simple => out.names(simple.as_ref()).and_then(|()| out.line("")),
         Format::Fields => out.header_fields(header.as_ref()),
         // All these responses consist of a header, so one type can stand for them.
         _ => out.message("AuthUserAddResponse", &AuthUserAddResponse { header }),

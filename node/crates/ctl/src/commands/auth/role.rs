@@ -129,7 +129,7 @@ async fn list(context: &mut Context, surplus: Surplus) -> Outcome {
     let response = context.client().await?.role_list().await?;
     let (out, mut roles) = (&mut context.out, response.roles.iter());
     match out.format {
-        Format::Simple => roles.try_for_each(|role| out.line(role)),
+        Format::Simple => roles.try_for_each(|role| out.name_line(role)),
         Format::Fields => {
             out.header_fields(response.header.as_ref())?;
             let roles: String = roles.map(|role| format!(" {}", quote(role.as_bytes()))).collect();
@@ -189,7 +189,7 @@ pub(super) fn print(out: &mut Output, name: &str, role: &AuthRoleGetResponse) ->
 }
 
 fn print_simple(out: &mut Output, name: &str, permissions: &[Permission]) -> Outcome {
-    out.line(format_args!("Role {name}"))?;
+    out.name_line(format_args!("Role {name}"))?;
     for (heading, access) in [("KV Read:", Type::Read), ("KV Write:", Type::Write)] {
         out.line(heading)?;
         if name == ROOT && permissions.is_empty() {
@@ -199,9 +199,9 @@ fn print_simple(out: &mut Output, name: &str, permissions: &[Permission]) -> Out
         let allows = |it: &&Permission| [access, Type::Readwrite].contains(&it.perm_type());
         for Permission { key, range_end, .. } in permissions.iter().filter(allows) {
             out.write(b"\t")?;
-            out.write(&interval(key, range_end))?;
+            out.names(&interval(key, range_end))?;
             if !key.is_empty() && Keys::prefix(key.clone()).into_wire().1 == range_end {
-                out.write(&[b" (prefix ", &key[..], b")"].concat())?;
+                out.names(&[b" (prefix ", &key[..], b")"].concat())?;
             }
             out.line("")?;
         }

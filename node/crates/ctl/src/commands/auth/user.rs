@@ -160,10 +160,10 @@ async fn get(context: &mut Context, name: &str, detail: bool) -> Outcome {
     if !detail && out.format != Format::Simple {
         return out.message("AuthUserGetResponse", &response);
     }
-    out.line(format_args!("User: {name}"))?;
+    out.name_line(format_args!("User: {name}"))?;
     if !detail {
         let roles: String = response.roles.iter().map(|role| format!(" {role}")).collect();
-        return out.line(format_args!("Roles:{roles}"));
+        return out.name_line(format_args!("Roles:{roles}"));
     }
     for name in &response.roles {
         out.line("")?;
@@ -176,7 +176,7 @@ async fn list(context: &mut Context, surplus: Surplus) -> Outcome {
     surplus.reject()?;
     let response = context.client().await?.user_list().await?;
     match context.out.format {
-        Format::Simple => response.users.iter().try_for_each(|user| context.out.line(user)),
+        Format::Simple => response.users.iter().try_for_each(|user| context.out.name_line(user)),
         _ => context.out.message("AuthUserListResponse", &response),
     }
 }

@@ -32,7 +32,7 @@ impl Defrag {
             return Err(Failure::error(format!(
                 "defrag works on running members only; for the data directory of a stopped \
                  member, run `etcdutl defrag --data-dir {}`",
-                directory.display()
+                revd_net::fields::shell::shell_path(directory)
             )));
         }
         self.surplus.reject()?;

@@ -18,14 +18,16 @@ fn style(grade: Grade) -> Style {
 
 fn heading(out: &mut Output, grade: Grade, text: &str) -> Outcome {
     out.styled(style(grade), grade.name().to_uppercase())?;
-    out.line(format_args!(" {text}"))
+    out.name_line(format_args!(" {text}"))
 }
 
 pub(super) fn print(out: &mut Output, cluster: &Cluster, verdicts: &[Verdict]) -> Outcome {
     let findings = findings(verdicts);
     for (check, Finding { severity, problem, evidence, remedy, .. }) in &findings {
         heading(out, *severity, &format!("{check}: {problem}"))?;
-        out.line(format_args!("  evidence: {evidence}\n  remedy:   {remedy}\n"))?;
+        out.name_line(format_args!("  evidence: {evidence}"))?;
+        out.name_line(format_args!("  remedy:   {remedy}"))?;
+        out.line("")?;
     }
     // One cause, such as a member that is down, usually affects many checks.
     let mut causes: Vec<(&Skip, Vec<&str>)> = Vec::new();
@@ -38,9 +40,10 @@ pub(super) fn print(out: &mut Output, cluster: &Cluster, verdicts: &[Verdict]) -
     for (Skip { member, reason, .. }, checks) in causes {
         heading(out, Grade::Skipped, &checks.join(", "))?;
         match member {
-            Some(member) => out.line(format_args!("  for {member}: {reason}\n"))?,
-            None => out.line(format_args!("  {reason}\n"))?,
+            Some(member) => out.name_line(format_args!("  for {member}: {reason}"))?,
+            None => out.name_line(format_args!("  {reason}"))?,
         }
+        out.line("")?;
     }
     let count = |grade| verdicts.iter().filter(|verdict| verdict.grade() == grade).count();
     let skipped = verdicts.iter().filter(|verdict| !verdict.skips.is_empty()).count();
@@ -57,7 +60,7 @@ pub(super) fn print(out: &mut Output, cluster: &Cluster, verdicts: &[Verdict]) -
     let replicas = cluster.members.iter().filter(|member| member.is_read_replica());
     let replicas = Vec::from_iter(replicas.map(|member| member.name()));
     if !replicas.is_empty() {
-        out.line(format_args!("Read replicas: {}.", replicas.join(", ")))?;
+        out.name_line(format_args!("Read replicas: {}.", replicas.join(", ")))?;
     }
     out.styled(style(overall(verdicts)), summary)?;
     out.line(format_args!(

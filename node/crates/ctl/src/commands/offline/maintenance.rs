@@ -146,7 +146,7 @@ impl Migrate {
         let (_locked, is_etcd) =
             open(&self.data_dir, Access { timeout, ..Access::default() }).await?;
         if !is_etcd {
-            let word = revd_admin::text::shell_word(self.data_dir.as_os_str().as_encoded_bytes());
+            let word = revd_net::fields::shell::shell_path(&self.data_dir);
             return Err(Failure::error(format!(
                 "{name} belongs to revd, which upgrades its files when it starts; to move the data \
                  to etcd, run `revctl snapshot save --data-dir {word} FILE` and restore FILE with \

@@ -117,7 +117,7 @@ impl Restore {
         if input.is_some_and(|it| matches!(it.kind, Kind::EtcdFile)) && is_database {
             note_missing_hash(path);
         }
-        let data_dir = revd_admin::text::shell_word(data_dir.as_os_str().as_encoded_bytes());
+        let data_dir = revd_net::fields::shell::shell_path(&data_dir);
         note(format_args!("Restored. Start revd with --data-dir {data_dir}; etcd cannot use it."));
         Ok(())
     }

@@ -128,6 +128,6 @@ fn print(out: &mut Output, salvaged: &Salvaged, to: &Path) -> Outcome {
     out.line(format_args!(
         "Salvaged {keys} keys at revision {revision}. Start the member with --data-dir {} and \
          no --wal-dir, and restart the clients that cache keys.",
-        to.display()
+        revd_net::fields::shell::shell_path(to)
     ))
 }
