@@ -7,6 +7,8 @@ replicaCount: 3
 # The number of members; by default replicaCount. To shrink below a quorum of the current size,
 # lower this first, and replicaCount in a later upgrade.
 clusterSize: null
+# The maximum number of voters. Further members are read replicas. A change restarts the pods.
+voterCount: null
 
 # Objects are named RELEASE-etcd, or RELEASE if that contains "etcd". An alias replaces "etcd".
 nameOverride: ""

@@ -34,6 +34,7 @@
   "ETCD_LISTEN_METRICS_URLS" (printf "http://0.0.0.0:%d" (int $ports.metrics))
   "ETCD_ADVERTISE_CLIENT_URLS"
     (printf "%s://$(MY_POD_NAME).%s:%d" $client.scheme $domain (int $ports.client))
+  "ETCD_CLUSTER_VOTERS" .Values.voterCount
   "ETCD_AUTO_COMPACTION_MODE" .Values.autoCompactionMode
   "ETCD_AUTO_COMPACTION_RETENTION" .Values.autoCompactionRetention
   "ETCD_AUTH_TOKEN" $jwt.options

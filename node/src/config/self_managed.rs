@@ -9,7 +9,8 @@ use super::option_values::OptionValues;
 use super::{Error, Invalid, Notice, Url, Urls};
 
 /// The options that mean nothing without `--cluster-peers`.
-const DEPENDENTS: [&str; 5] = [
+const DEPENDENTS: [&str; 6] = [
+    "cluster-voters",
     "cluster-size",
     "cluster-size-file",
     "cluster-secret-file",
@@ -41,6 +42,7 @@ pub(crate) fn assemble(values: &OptionValues) -> Result<Option<SelfManaged>, Err
         }
     };
     let mut settings = SelfManaged::new(peers.split(','), size);
+    settings.voters_max = text("cluster-voters").map(|it| it.parse().unwrap_or_default());
     settings.secret_file = text("cluster-secret-file").map(PathBuf::from);
     settings.restore_from = text("cluster-restore-from").map(PathBuf::from);
     let bump = text("cluster-restore-bump-revision");
@@ -160,6 +162,7 @@ mod tests {
         for (more, expected) in [
             ("--cluster-peers=", "--cluster-size needs --cluster-peers"),
             ("--cluster-size-file=f", "exactly one of --cluster-size and"),
+            ("--cluster-voters=0", "--cluster-voters must be from 1 to 9"),
             ("--cluster-size=0", "from 1 to 9"),
             ("--cluster-size=10", "from 1 to 9"),
             ("--name=db", "must end in the member's ordinal"),

@@ -135,6 +135,15 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     .revd_only(),
     option(
         SELF_MANAGED,
+        "cluster-voters",
+        Field::Custom(Kind::Count),
+        "",
+        "Maximum number of voters. The members with higher ordinals are read replicas. By default, \
+         all members vote.",
+    )
+    .revd_only(),
+    option(
+        SELF_MANAGED,
         "cluster-secret-file",
         Field::Custom(Kind::Text),
         "",

@@ -15,7 +15,7 @@ use crate::support;
 use crate::support::certificates::Authority;
 use crate::support::cluster::{Cluster, WAIT_TIMEOUT, put, put_with_retry};
 use crate::support::http::Request;
-use crate::support::scratch;
+use crate::support::{Server, scratch};
 use pods::Pods;
 
 const REVD: &str = env!("CARGO_BIN_EXE_revd");
@@ -38,6 +38,30 @@ async fn silence_founds_no_cluster_and_a_lost_volume_is_replaced() {
     let after = pods.settle(3).await;
     assert_eq!([0, 1, 2].map(|n| before[n].id == after[n].id), [true, false, true]);
     pods.has(1, "k").await;
+}
+
+#[tokio::test]
+#[ignore = "full tier: cargo xtask full"]
+async fn members_beyond_the_number_of_voters_are_read_replicas() {
+    let mut pods = Pods::new(3, 3);
+    for (voters, roles) in [(1, "vrr"), (3, "vvv"), (2, "vvr")] {
+        for n in 0..3 {
+            pods.cluster.members[n].server.take().map(Server::terminate);
+            pods.cluster.start_member_with(n, &[&format!("--cluster-voters={voters}")]);
+        }
+        pods.has_roles(roles).await;
+        pods.put(roles).await;
+        pods.has(2, "vrr").await;
+    }
+    let lost = pods.cluster.id(2).await;
+    let promotion = pods.cluster.promote(0, lost).await.unwrap_err();
+    assert!(promotion.message().contains("raise --cluster-voters"), "{promotion}");
+    pods.wipe(2);
+    pods.cluster.start_member_with(2, &["--cluster-voters=2"]);
+    pods.has_roles("vvr").await;
+    assert_ne!(pods.cluster.id(2).await, lost);
+    pods.write("size", "2");
+    pods.has_roles("vv").await;
 }
 
 #[tokio::test]

@@ -111,15 +111,25 @@ impl Pods {
 
     /// Waits until the first `size` processes are ready and are the only members.
     pub(super) async fn settle(&mut self, size: usize) -> Vec<Member> {
-        let start = Instant::now();
+        self.has_roles(&"v".repeat(size)).await
+    }
+
+    /// As [`Pods::settle`], with `v` for each voter and `r` for each read replica.
+    pub(super) async fn has_roles(&mut self, roles: &str) -> Vec<Member> {
+        let (start, size) = (Instant::now(), roles.len());
         loop {
             for n in 0..size {
                 self.shows(n, "/readyz", 200, "ok").await;
             }
             let mut members = self.cluster.list_local(0).await;
             members.sort_by(|one, other| one.name.cmp(&other.name));
-            let is_voter = |it: &Member| !it.is_learner && !it.client_urls.is_empty();
-            if members.len() == size && members.iter().all(is_voter) {
+            let role = |it: &Member| match (it.is_learner, it.is_read_replica) {
+                _ if it.client_urls.is_empty() => '?',
+                (true, true) => 'r',
+                (true, false) => 'l',
+                (false, _) => 'v',
+            };
+            if members.iter().map(role).eq(roles.chars()) {
                 return members;
             }
             assert!(start.elapsed() < WAIT_TIMEOUT, "the members are {members:?}");

@@ -85,7 +85,10 @@ impl Candidate {
     /// Returns the new cluster once all founders have accepted it.
     fn found(&mut self, survey: &Survey<'_>, random: u64) -> Result<MemberView, Reason> {
         check_founders(survey)?;
-        let mut founders: Vec<&Report> = survey.all().collect();
+        if !survey.own.process.is_to_vote() {
+            return Err(Reason::waiting("waiting for the voters to found a cluster".to_owned()));
+        }
+        let mut founders = Vec::from_iter(survey.all().filter(|it| it.process.is_to_vote()));
         founders.sort_by_key(|report| report.process.ordinal());
         // Founders need equal data. Otherwise one of them starts alone, and the others join it.
         let newest = newest_backup(&founders)?;
@@ -109,7 +112,8 @@ impl Candidate {
             }
             _ => {}
         }
-        let undecided = survey.others.iter().filter(|report| accepted(report) != Some(cluster));
+        let undecided =
+            founders.iter().filter(|it| it.id != survey.own.id && accepted(it) != Some(cluster));
         let undecided: Vec<u32> = undecided.map(|report| report.process.ordinal()).collect();
         if let Some(other) = newest.filter(|it| it.id != survey.own.id) {
             let name = &other.process.name;
@@ -132,7 +136,8 @@ impl Candidate {
 /// The member list entry for a process.
 pub(super) fn record(report: &Report, is_learner: bool) -> Member {
     let Process { name, peer_urls, .. } = report.process.clone();
-    Member { id: report.id, name, peer_urls, is_learner, ..Member::default() }
+    let is_read_replica = !report.process.is_to_vote();
+    Member { id: report.id, name, peer_urls, is_read_replica, is_learner, client_urls: Vec::new() }
 }
 
 /// Checks that exactly the configured processes have responded, with the same size.

@@ -12,6 +12,8 @@
 //! | a member | [`Planner::step`] | change the membership (only the leader), or give up its data |
 //! | the data of a removed member | [`after_removal`] | set the data aside and start over |
 //!
+//! With a limit on the number of voters, the members with higher ordinals are read replicas.
+//!
 //! A process never asks to join. The leader finds it at its URL, and adds it. All changes are
 //! ordinary membership changes that name an id, so they need a quorum and are safe to repeat.
 //!

@@ -64,7 +64,13 @@ impl Planner {
 
     /// Records which members have sent Raft messages since the previous call. Returns whether the
     /// cluster looks complete, so that requests can be rare.
-    pub fn observe(&mut self, now: Now, size: u32, view: &MemberView, heard: &[u64]) -> bool {
+    pub fn observe(
+        &mut self,
+        now: Now,
+        process: &Process,
+        view: &MemberView,
+        heard: &[u64],
+    ) -> bool {
         let is_leader = view.leader == view.identity.member;
         let before = std::mem::take(&mut self.heard_at);
         self.successor = self.successor.filter(|_| is_leader);
@@ -77,10 +83,12 @@ impl Planner {
             let earlier = before.get(id).filter(|_| !heard.contains(id));
             self.heard_at.insert(*id, earlier.copied().unwrap_or(now));
         }
-        let is_voter = |n| view.members.iter().any(|it| !it.is_learner && place(it) == Some(n));
+        let has_role =
+            |it: &Member, n| if n < process.voters() { !it.is_learner } else { it.is_read_replica };
+        let is_filled = |n| view.members.iter().any(|it| place(it) == Some(n) && has_role(it, n));
         self.live_leader(now) != 0
-            && view.members.len() == size as usize
-            && (0..size).all(is_voter)
+            && view.members.len() == process.size as usize
+            && (0..process.size).all(is_filled)
             && self.heard_at.values().all(|at| *at == now)
     }
 
@@ -124,7 +132,8 @@ impl Planner {
         let size = survey.own.process.size;
         let wanted = || (0..size).filter_map(|ordinal| survey.at(ordinal));
         let member = |report: &Report| view.members.iter().find(|member| member.id == report.id);
-        if let Some(learner) = wanted().filter_map(member).find(|member| member.is_learner) {
+        let mut to_vote = wanted().filter(|it| it.process.is_to_vote()).filter_map(member);
+        if let Some(learner) = to_vote.find(|member| member.is_learner) {
             let why = format!("{} has caught up", learner.name);
             return Ok(Action::Change(Membership::Promote(learner.id), why));
         }
@@ -148,16 +157,22 @@ impl Planner {
             return self.replace(now, old, new);
         }
         let missing = (0..size).filter(|ordinal| survey.at(*ordinal).and_then(member).is_none());
-        match missing.collect::<Vec<u32>>() {
-            missing if missing.is_empty() => self.shrink(now, view, survey),
-            missing => Err(Reason::waiting(format!("waiting for {}", list_ordinals(&missing)))),
+        let missing: Vec<u32> = missing.collect();
+        let has_voters = missing.iter().all(|ordinal| *ordinal >= survey.own.process.voters());
+        match if has_voters { self.shrink(now, view, survey)? } else { Action::None } {
+            Action::None if !missing.is_empty() => {
+                Err(Reason::waiting(format!("waiting for {}", list_ordinals(&missing))))
+            }
+            action => Ok(action),
         }
     }
 
-    /// Removes a member beyond the size. All members that stay have responded.
+    /// Removes a member beyond the size, or one that is to join again as a read replica. All
+    /// voters that stay have responded.
     fn shrink(&self, now: Now, view: &MemberView, survey: &Survey<'_>) -> Result<Action, Reason> {
-        let size = survey.own.process.size;
-        let surplus = view.members.iter().filter(|member| place(member) >= Some(size));
+        let (size, voters) = (survey.own.process.size, survey.own.process.voters());
+        let limit = |member: &Member| if member.is_read_replica { size } else { voters };
+        let surplus = view.members.iter().filter(|member| place(member) >= Some(limit(member)));
         // A member that runs, but has not responded, may have another size.
         let is_absent = |member: &Member| survey.all().all(|report| report.id != member.id);
         let is_undecided = |member: &&Member| is_absent(member) && !self.is_silent(now, member);
@@ -167,11 +182,14 @@ impl Planner {
         }
         // Members that are down go first, because the others may be needed for the quorum.
         Ok(match (surplus.max_by_key(|member| (is_absent(member), place(member))), survey.at(0)) {
-            (Some(_), Some(first)) if survey.own.process.ordinal() >= size => {
+            (Some(_), Some(first)) if !survey.own.process.is_to_vote() => {
                 Action::Transfer(first.id)
             }
             (Some(last), _) => {
-                let why = format!("{} is beyond the cluster size of {size}", last.name);
+                let why = match place(last) < Some(size) {
+                    true => format!("{} is to be a read replica", last.name),
+                    false => format!("{} is beyond the cluster size of {size}", last.name),
+                };
                 Action::Change(Membership::Remove(last.id), why)
             }
             (None, _) => return check_voters(view).map(|()| Action::None),
@@ -307,7 +325,7 @@ mod tests {
         view.leader = 2;
         let mut planner = Planner::new(10);
         let mut leader = |now, heard: &[u64]| {
-            planner.observe(Now(now), 2, &view, heard);
+            planner.observe(Now(now), &Process::new("m0".into(), 1, Vec::new(), 2), &view, heard);
             planner.live_leader(Now(now))
         };
         assert_eq!(
@@ -325,7 +343,7 @@ mod tests {
         view.leader = 1;
         let mut planner = Planner::new(10);
         let mut step = |now, heard: &[u64]| {
-            planner.observe(Now(now), 2, &view, heard);
+            planner.observe(Now(now), &Process::new("m0".into(), 1, Vec::new(), 2), &view, heard);
             match planner.step(Now(now), &process(0), &view, &[empty(3, 1)]) {
                 Action::Wait(reason) => Some(reason.needs_operator),
                 Action::Change(Membership::Remove(2), _) => None,

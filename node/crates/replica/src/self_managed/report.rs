@@ -31,6 +31,8 @@ pub struct Process {
     pub peer_urls: Vec<String>,
     /// The configured number of members.
     pub size: u32,
+    /// The members with this and higher ordinals are read replicas.
+    pub voters_max: Option<u32>,
     /// Identifies the snapshot that this process would restore as a founder.
     pub snapshot: Option<u64>,
     /// Orders that snapshot among those of the other founders: its revision, and then a number that
@@ -42,7 +44,17 @@ impl Process {
     /// A process that has no snapshot to restore.
     #[must_use]
     pub const fn new(name: String, nonce: u64, peer_urls: Vec<String>, size: u32) -> Self {
-        Self { name, nonce, peer_urls, size, snapshot: None, snapshot_rank: None }
+        Self { name, nonce, peer_urls, size, voters_max: None, snapshot: None, snapshot_rank: None }
+    }
+
+    /// The number of members that are to vote.
+    #[must_use]
+    pub fn voters(&self) -> u32 {
+        self.voters_max.map_or(self.size, |max| max.min(self.size))
+    }
+
+    pub(super) fn is_to_vote(&self) -> bool {
+        self.ordinal() < self.voters()
     }
 
     /// A name without an ordinal is outside of every size.

@@ -74,8 +74,8 @@ impl Comparison<'_> {
         let (natives, arrivals): (Vec<&Report>, Vec<&Report>) =
             peers.iter().partition(|it| it.incarnation == Some(0));
         let ordinals = arrivals.iter().chain([&own]).map(|it| it.process.ordinal());
-        let ordinals: BTreeSet<u32> = ordinals.filter(|it| *it < own.process.size).collect();
-        if 2 * ordinals.len() > own.process.size as usize {
+        let ordinals: BTreeSet<u32> = ordinals.filter(|it| *it < own.process.voters()).collect();
+        if 2 * ordinals.len() > own.process.voters() as usize {
             return Ok(());
         }
         if let Some(rival) = rivals.first() {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::report::{Report, State};
+use super::report::{Process, Report, State};
 use crate::planted::{Bug, planted};
 
 /// Why a process takes no action, as a sentence for the operator.
@@ -105,7 +105,22 @@ impl<'a> Survey<'a> {
                  until all members have the same size",
                 other.process.size, other.process.name
             ))),
-            _ => Ok(()),
+            _ => self.check_voters(),
+        }
+    }
+
+    fn check_voters(&self) -> Result<(), Reason> {
+        let Process { size, .. } = self.own.process;
+        let voters = self.own.process.voters();
+        let mut others = self.others.iter().map(|other| &other.process);
+        match others.find(|other| other.size == size && other.voters() != voters) {
+            None => Ok(()),
+            Some(other) => Err(Reason::blocked(format!(
+                "the number of voters is {voters} here and {} on {}; the membership does not \
+                 change until all members have the same --cluster-voters",
+                other.voters(),
+                other.name
+            ))),
         }
     }
 

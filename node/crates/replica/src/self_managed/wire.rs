@@ -9,13 +9,14 @@ impl Report {
     /// Encodes the report as a protobuf message.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let Process { name, nonce, peer_urls, size, snapshot, snapshot_rank } =
+        let Process { name, nonce, peer_urls, size, voters_max, snapshot, snapshot_rank } =
             self.process.clone();
         let (id, generation) = (self.id, self.generation);
         let mut wire =
             Wire { name, nonce, peer_urls, size, snapshot, id, generation, ..Wire::default() };
         (wire.snapshot_revision, wire.snapshot_order) = snapshot_rank.unzip();
         (wire.incarnation, wire.rejects_caller) = (self.incarnation, self.rejects_caller);
+        wire.voters_max = voters_max;
         (wire.last_term, wire.last_index) = self.last;
         wire.standing = STANDINGS.iter().take_while(|it| **it != self.standing).count() as u32;
         match &self.state {
@@ -46,9 +47,10 @@ impl Report {
             (REMOVED, Some(cluster)) => State::Removed { cluster },
             _ => return None,
         };
+        let voters_max = wire.voters_max;
         let snapshot_rank = wire.snapshot_revision.zip(wire.snapshot_order);
         Some(Self {
-            process: Process { name, nonce, peer_urls, size, snapshot, snapshot_rank },
+            process: Process { name, nonce, peer_urls, size, voters_max, snapshot, snapshot_rank },
             id: wire.id,
             generation: wire.generation,
             state,
@@ -107,6 +109,8 @@ struct Wire {
     snapshot_revision: Option<i64>,
     #[prost(uint64, optional, tag = "19")]
     snapshot_order: Option<u64>,
+    #[prost(uint32, optional, tag = "20")]
+    voters_max: Option<u32>,
 }
 
 #[cfg(test)]

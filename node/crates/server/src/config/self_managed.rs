@@ -22,6 +22,8 @@ pub struct SelfManaged {
     pub peers: Vec<String>,
     /// The number of members.
     pub size: ClusterSize,
+    /// The members with this and higher ordinals are read replicas. By default, all members vote.
+    pub voters_max: Option<u32>,
     /// A file with a secret that all members share. Required unless peers use mutual TLS.
     pub secret_file: Option<PathBuf>,
     /// A snapshot that the founders restore, or a directory whose newest snapshot they restore.
@@ -51,6 +53,7 @@ impl SelfManaged {
         Self {
             peers,
             size,
+            voters_max: None,
             secret_file: None,
             restore_from: None,
             restore_bump_revision: None,
@@ -160,9 +163,12 @@ impl SelfManaged {
                 .to_owned());
         }
         if config.member.read_replica {
-            return Err(
-                "--cluster-peers makes each member a voter; remove --read-replica".to_owned()
-            );
+            return Err("with --cluster-peers, --cluster-voters decides which members are read \
+                        replicas; remove --read-replica"
+                .to_owned());
+        }
+        if self.voters_max.is_some_and(|max| !(1..=SIZE_MAX).contains(&max)) {
+            return Err(format!("--cluster-voters must be from 1 to {SIZE_MAX}"));
         }
         if config.discovery.is_some() {
             return Err("--cluster-peers replaces discovery; remove one of them".to_owned());

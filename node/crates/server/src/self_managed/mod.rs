@@ -84,7 +84,8 @@ impl Participant {
     pub(crate) fn new(config: &Config) -> Option<Self> {
         let settings = config.self_managed.clone()?;
         let urls = config.initial_advertise_peer_urls.to_strings();
-        let process = Process::new(config.name.clone(), random(), urls, 0);
+        let mut process = Process::new(config.name.clone(), random(), urls, 0);
+        process.voters_max = settings.voters_max;
         let (status, archive, callers) = Default::default();
         let state = State { process, key: None, stage: Stage::Unknown, restart: None, callers };
         let (state, deployment) = (Mutex::new(state), Deployment::new(config.placement()));

@@ -58,7 +58,7 @@ impl Participant {
             next_idle_round: Instant::now(),
             on_compared: Some(on_compared),
         };
-        running.observe(0);
+        running.observe();
         self.status().set(None);
         async move {
             loop {
@@ -73,7 +73,7 @@ impl Participant {
 
 impl Running {
     /// Publishes and returns the current view. Also returns whether the cluster looks complete.
-    fn observe(&mut self, size: u32) -> (Now, MemberView, bool) {
+    fn observe(&mut self) -> (Now, MemberView, bool) {
         let (member, status) = (&self.member, self.member.status());
         let identity = Identity { cluster: status.cluster_id, member: status.member_id };
         let mut view = MemberView::new(identity, member.members().to_vec());
@@ -89,7 +89,8 @@ impl Running {
         let heard = self.received.iter().filter(|(id, bytes)| before.get(id) != Some(bytes));
         let heard: Vec<u64> = heard.map(|(id, _)| *id).collect();
         let now = Now(self.started.elapsed().as_nanos() as u64);
-        let is_complete = self.planner.observe(now, size, &view, &heard);
+        let process = self.participant.0.state.lock().process.clone();
+        let is_complete = self.planner.observe(now, &process, &view, &heard);
         view.leader = self.planner.live_leader(now);
         self.participant.set_stage(Stage::Member(view.clone()));
         (now, view, is_complete)
@@ -109,12 +110,12 @@ impl Running {
                 status.set(Some(Reason::blocked(why)));
                 self.on_compared = None;
                 // Without the secret, peers are admitted only if they are found at their URLs.
-                participant.survey(&dialler, 0, &self.observe(0).1.members, true).await;
+                participant.survey(&dialler, 0, &self.observe().1.members, true).await;
                 tokio::time::sleep(ROUND_INTERVAL).await;
                 return None;
             }
         };
-        let (_, view, is_complete) = self.observe(process.size);
+        let (_, view, is_complete) = self.observe();
         let has_unknown_peer = participant.deployment().take_has_unknown_peer();
         let is_idle = is_complete && !is_forced && !has_unknown_peer && status.reason().is_none();
         if is_idle && Instant::now() < self.next_idle_round {
@@ -126,7 +127,7 @@ impl Running {
         let is_thorough = self.on_compared.is_none() || is_forced;
         let round = participant.survey(&dialler, process.size, &view.members, is_thorough).await;
         if is_forced {
-            match check_force(&self.observe(process.size).1, &round) {
+            match check_force(&self.observe().1, &round) {
                 Ok(()) => return Some(Restart::Forced),
                 Err(why) => participant.respond_to_force(Err(why)),
             }
@@ -136,7 +137,7 @@ impl Running {
 
     async fn act(&mut self, process: &Process, round: &Round) -> Option<Restart> {
         // The round may have taken seconds.
-        let (now, mut view, _) = self.observe(process.size);
+        let (now, mut view, _) = self.observe();
         view.is_unused = self.member.is_log_unused() && self.can_found_again(&view).await;
         let action = self.planner.step(now, process, &view, &round.responses);
         let (status, unreached) = (self.participant.status().clone(), self.unreached(round));
@@ -151,7 +152,7 @@ impl Running {
             }
             _ if self.on_compared.take().is_some() => {
                 status.set(unreached.clone());
-                self.observe(process.size);
+                self.observe();
             }
             _ => {}
         }

@@ -52,6 +52,20 @@ impl ClusterService {
         self.member(id).map(drop).ok_or_else(|| EtcdError::MemberNotFound.into())
     }
 
+    fn check_replica_promotion(&self, id: u64, is_confirmed: bool) -> Result<(), Status> {
+        let advice = match self.context.config.self_managed {
+            // The leader would remove the new voter at once.
+            Some(_) => "raise --cluster-voters on all members".to_owned(),
+            None if is_confirmed => return Ok(()),
+            None => format!("run `revctl member promote --read-replica {id:x}`"),
+        };
+        let text = format!(
+            "revd: member {id:x} is a read replica; as a voter, it would count towards the quorum. \
+             If that is intended, {advice}"
+        );
+        Err(Status::new(Code::FailedPrecondition, text))
+    }
+
     /// Makes and audits a configuration change, and returns the resulting member list.
     async fn change(
         &self,
@@ -159,12 +173,8 @@ impl ClusterService {
             }
         })?;
         let pb::MemberPromoteRequest { id } = call.message;
-        if self.member(id).is_some_and(|it| it.is_read_replica) && !names_read_replica(&call) {
-            let text = format!(
-                "revd: member {id:x} is a read replica; as a voter, it would count towards the \
-                 quorum. If that is intended, run `revctl member promote --read-replica {id:x}`"
-            );
-            return Err(Status::new(Code::FailedPrecondition, text));
+        if self.member(id).is_some_and(|it| it.is_read_replica) {
+            self.check_replica_promotion(id, names_read_replica(&call))?;
         }
         let members = self.change("MemberPromote", Membership::Promote(id), &caller).await?;
         let header = header::at(&self.context.member, 0);

@@ -67,7 +67,7 @@ impl World {
         }
     }
 
-    /// Waits until exactly the wanted members are voters, and have applied a new write.
+    /// Waits until exactly the wanted members are listed in their roles, and have applied a new write.
     fn converges(&mut self) -> Checked<bool> {
         let (end, writes) = (self.time + DEADLINE, self.totals.acknowledged);
         while self.time < end {
@@ -76,10 +76,13 @@ impl World {
             let (voters, size) = (self.oracle.voters(), self.size as usize);
             let is_current = |pod: &Pod| {
                 pod.member().is_some_and(|it| {
-                    voters.contains(&it.id()) && it.process.machine.applied().index.0 > before
+                    self.oracle.is_member(it.id())
+                        && voters.contains(&it.id())
+                            == (pod.ordinal() < pod.process().voters() as usize)
+                        && it.process.machine.applied().index.0 > before
                 })
             };
-            if [voters.len(), self.oracle.members.len()] == [size; 2]
+            if self.oracle.members.len() == size
                 && self.pods[..size].iter().all(is_current)
                 && self.totals.acknowledged > writes
             {

@@ -46,6 +46,7 @@ impl Volume {
 pub(super) struct Pod {
     pub(super) life: Life,
     pub(super) size: u32,
+    pub(super) voters_max: Option<u32>,
     /// Whether the pod exists, so that its process is restarted.
     pub(super) is_wanted: bool,
     pub(super) volume: Volume,
@@ -68,10 +69,11 @@ pub(super) enum Stage {
 }
 
 impl Pod {
-    pub(super) fn new(idx: usize, size: u32, rng: &mut Chance) -> Self {
+    pub(super) fn new(idx: usize, size: u32, voters_max: Option<u32>, rng: &mut Chance) -> Self {
         Self {
             life: Life { member: idx, incarnation: 0 },
             size,
+            voters_max,
             is_wanted: false,
             volume: Volume::new(rng),
             old_copy: None,
@@ -97,9 +99,11 @@ impl Pod {
         if let Stage::Member(running) = &mut self.stage { Some(running) } else { None }
     }
 
-    fn process(&self) -> Process {
+    pub(super) fn process(&self) -> Process {
         let name = format!("pod-{}", self.ordinal());
-        Process::new(name.clone(), self.nonce, vec![format!("http://{name}")], self.size)
+        let process =
+            Process::new(name.clone(), self.nonce, vec![format!("http://{name}")], self.size);
+        Process { voters_max: self.voters_max, ..process }
     }
 
     /// The process's report, after encoding and decoding.

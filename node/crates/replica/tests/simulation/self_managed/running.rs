@@ -58,7 +58,7 @@ impl Running {
         let since = std::mem::replace(&mut self.observed_at, now);
         let heard = self.heard_at.iter().filter(|(_, at)| **at >= since);
         let heard: Vec<u64> = heard.map(|(id, _)| *id).collect();
-        self.planner.observe(Now(now), process.size, &self.view, &heard);
+        self.planner.observe(Now(now), process, &self.view, &heard);
         self.view.leader = self.planner.live_leader(Now(now));
         self.planner.step(Now(now), process, &self.view, responses)
     }

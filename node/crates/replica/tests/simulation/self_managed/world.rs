@@ -113,10 +113,11 @@ impl runs::World for World {
             in_order: rng.permille(500),
             healed: MS,
         });
+        let voters_max = (seed % 4 == 3 && !has_duplicates).then_some(1 + (seed / 4 % 3) as u32);
         let mut world = World {
             plan,
             choices: Choices::new(rng.next()),
-            pods: (0..PODS).map(|idx| Pod::new(idx, size, &mut rng)).collect(),
+            pods: (0..PODS).map(|idx| Pod::new(idx, size, voters_max, &mut rng)).collect(),
             rng,
             time: SECOND,
             queue: Queue::default(),
