@@ -103,6 +103,9 @@ console:
 autoCompactionMode: ""
 autoCompactionRetention: ""
 logLevel: info
+# Settings that change without a restart, within a minute or two of an upgrade, such as
+# {quota-backend-bytes: 8GiB}. They override the values above, and extraEnvVars.
+runtimeConfig: {}
 # Any flag of revd as a variable, such as {name: ETCD_QUOTA_BACKEND_BYTES, value: 8GiB}. These
 # replace the chart's own variables.
 extraEnvVars: []

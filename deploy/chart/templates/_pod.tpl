@@ -39,6 +39,7 @@
   "ETCD_AUTO_COMPACTION_RETENTION" .Values.autoCompactionRetention
   "ETCD_AUTH_TOKEN" $jwt.options
   "ETCD_LISTEN_CONSOLE_URLS" $console.url
+  "ETCD_RUNTIME_CONFIG_FILE" "/etc/revd/size/runtime.yaml"
   "ETCD_LOG_LEVEL" .Values.logLevel
   "SSL_CERT_DIR" $peer.caDirectories }}
 {{- if and $console .Values.console.allowWrites }}

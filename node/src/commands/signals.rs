@@ -39,6 +39,7 @@ impl ShutdownSignals {
 }
 
 /// At each SIGHUP, reopens the log file and reloads the configuration file, if there are any.
+/// It also reloads when the runtime configuration changes.
 pub(super) struct Reloads(Signal, Option<Reloader>);
 
 impl Reloads {
@@ -49,15 +50,23 @@ impl Reloads {
 
     /// Waits for a valid configuration. Cancel safe.
     pub(super) async fn next(&mut self, in_use: impl Fn() -> Option<u64>) -> revd_server::Config {
-        while self.0.recv().await.is_some() {
-            crate::log::reopen();
+        loop {
+            let changed = async {
+                match &mut self.1 {
+                    Some(reloader) => reloader.changed().await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                Some(()) = self.0.recv() => crate::log::reopen(),
+                () = changed => {}
+            }
             match self.1.as_mut().map(|reloader| reloader.reload(in_use())) {
                 Some(Some(config)) => return config,
                 Some(None) => {}
                 None => tracing::info!("received SIGHUP; there is no configuration file to reload"),
             }
         }
-        std::future::pending().await
     }
 }
 

@@ -64,12 +64,15 @@ const NESTED_KEYS: &[(&str, &str)] = &[
 /// # Errors
 /// [`Stop::Refused`], with the path and, for an invalid value, the line and the key.
 pub(crate) fn read(path: &Path) -> Result<OptionValues, Stop> {
-    let bytes = revd_files::read_text(path, FILE_BYTES_MAX)
-        .map_err(|error| file_error(path, &error.to_string()))?;
-    parse(path, &bytes)
+    parse(path, content(path)?.as_ref())
 }
 
-fn file_error(path: &Path, reason: &str) -> Stop {
+pub(super) fn content(path: &Path) -> Result<impl AsRef<[u8]> + use<>, Stop> {
+    revd_files::read_text(path, FILE_BYTES_MAX)
+        .map_err(|error| file_error(path, &error.to_string()))
+}
+
+pub(super) fn file_error(path: &Path, reason: &str) -> Stop {
     Stop::Refused(Error::File { path: path.display().to_string(), reason: one_line(reason) })
 }
 

@@ -34,6 +34,7 @@ mod option_values;
 pub(crate) mod options;
 mod reload;
 mod report;
+mod runtime_file;
 mod self_managed;
 pub(crate) mod table;
 mod validate;
@@ -61,6 +62,7 @@ use crate::log;
 use environment::Variable;
 use option_values::OptionValues;
 use revd_files::unquote;
+use runtime_file::RuntimeFile;
 
 /// A larger `--max-request-bytes` causes a warning, as in etcd.
 const RECOMMENDED_REQUEST_BYTES_MAX: u32 = 10 * 1024 * 1024;
@@ -108,7 +110,8 @@ impl Config {
         arguments: impl IntoIterator<Item = OsString>,
         environment: Vec<(String, String)>,
     ) -> Result<(Parsed, Option<Reloader>), Stop> {
-        let mut values = flags::parse(arguments)?;
+        let mut arguments = Vec::from_iter(arguments);
+        let mut values = flags::parse(arguments.clone())?;
         let is_check_only = values.take_bool("check-config");
         let name_server = name_server(&environment).map_err(Stop::Refused)?;
         let mut notices = Vec::new();
@@ -120,6 +123,7 @@ impl Config {
             variables.into_iter().for_each(|variable| drop(variable.add(&mut values)));
             let overridden = std::mem::replace(&mut values, file::read(path)?);
             mistakes::check_overridden(&overridden, &values).map_err(Stop::Refused)?;
+            arguments = vec![OsString::from("--config-file"), path.into()];
             notices.clear();
             if !ignored.is_empty() {
                 notices.push(Notice::NotCounted(ignored));
@@ -127,6 +131,7 @@ impl Config {
         } else {
             variables.into_iter().try_for_each(|variable| variable.add(&mut values))?;
         }
+        let runtime_file = RuntimeFile::read_into(&mut values)?;
         notices.append(&mut values.notices);
         mistakes::check_spelling(&notices, is_check_only, |name| values.has(name))
             .map_err(Stop::Refused)?;
@@ -150,11 +155,14 @@ impl Config {
             return Err(Stop::Checked { report: report::table(rows()), notices });
         }
         // A pipe would be empty the next time, and so would reset every setting.
+        let path = path.or_else(|| Some(runtime_file.as_ref()?.path.clone()));
         let reloader = path.filter(|path| path.is_file()).map(|path| Reloader {
             is_empty: values.iter().next().is_none(),
             running: rows(),
             limits: config.server.reloadable.clone(),
             path,
+            runtime_file,
+            arguments,
             environment,
         });
         Ok((Parsed { config, notices }, reloader))

@@ -113,6 +113,13 @@ impl OptionValues {
         Ok(())
     }
 
+    /// Replaces values by those of a file that adds to the other sources.
+    pub(crate) fn override_with(&mut self, file: Self) {
+        self.values.extend(file.values);
+        let applies = |it: &Notice| !matches!(it, Notice::ConfigFile(_) | Notice::EmptyFile(_));
+        self.notices.extend(file.notices.into_iter().filter(applies));
+    }
+
     /// Removes a boolean option that selects an action, such as `--version`, and returns its value.
     pub(crate) fn take_bool(&mut self, name: &str) -> bool {
         self.values.remove(name).is_some_and(|value| value.text == "true")

@@ -1,21 +1,27 @@
-//! Reads the configuration file again, and reports what has changed.
+//! Reads the configuration files again, and reports what has changed.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use revd_net::fields::{causes, redact};
 use revd_server::config::Reloadable;
 use revd_server::internal::{report_reload, stored_bytes};
 
 use super::report::Row;
+use super::runtime_file::RuntimeFile;
 use super::{Config, Error, Notice, Parsed, Stop, mistakes, table};
 use crate::log;
 
 /// Less than an empty database needs.
 const QUOTA_BYTES_MIN: u64 = 16 << 10;
 
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 pub(crate) struct Reloader {
     pub(super) path: PathBuf,
+    pub(super) runtime_file: Option<RuntimeFile>,
+    pub(super) arguments: Vec<OsString>,
     pub(super) environment: Vec<(String, String)>,
     /// The options that are in effect.
     pub(super) running: Vec<Row>,
@@ -55,6 +61,14 @@ pub(super) fn check_limits(
 }
 
 impl Reloader {
+    /// Resolves when the file of `--runtime-config-file` has changed. Cancel safe.
+    pub(crate) async fn changed(&mut self) {
+        let Some(file) = &mut self.runtime_file else { return std::future::pending().await };
+        while !file.has_changed() {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
     /// Adopts the file's log level, and returns the server's settings, unless the file is invalid.
     /// `in_use` is the size of the data, if the member is running.
     pub(crate) fn reload(&mut self, in_use: Option<u64>) -> Option<revd_server::Config> {
@@ -95,8 +109,7 @@ impl Reloader {
     }
 
     fn read(&self, in_use: Option<u64>) -> Result<(Parsed, Vec<Row>), String> {
-        let arguments = [OsString::from("--config-file"), self.path.clone().into()];
-        match Config::read_reloadable(arguments, self.environment.clone()) {
+        match Config::read_reloadable(self.arguments.clone(), self.environment.clone()) {
             // An editor may be about to write it.
             Ok((_, Some(new))) if new.is_empty && !self.is_empty => {
                 Err("the file has no settings".to_owned())

@@ -61,7 +61,8 @@ const WRITERS: [(&str, &str); 4] = [
 ];
 
 /// The others, by the reason why the forms do not apply.
-const EXEMPT: [(&str, &str); 7] = [
+const EXEMPT: [(&str, &str); 8] = [
+    ("read by the function that reads --config-file", "--runtime-config-file"),
     ("a directory", "--data-dir, --wal-dir, revd man, revctl man, revctl salvage"),
     ("a log is appended to, and rotated", "--log-outputs"),
     ("random bytes, so only a pipe applies, as `revd-files` tests", "--cluster-secret-file"),

@@ -185,3 +185,31 @@ async fn without_a_configuration_file_the_signal_only_reopens_the_log_file() {
     eventually(async || read().contains("received SIGHUP").then_some(()).ok_or_else(read)).await;
     put(&mut kv, "key", "value").await.unwrap();
 }
+
+#[tokio::test]
+async fn a_runtime_file_overrides_flags_and_is_reloaded_without_a_signal() {
+    let dir = scratch();
+    let file = dir.path().join("runtime.yaml");
+    std::fs::write(&file, "max-txn-ops: 1").unwrap();
+    let flags = [&format!("--runtime-config-file={}", file.display()), "--max-txn-ops=2"];
+    let mut server = Server::start_on((free_port(), free_port()), revd(), dir.path(), &flags);
+    let mut kv = KvClient::new(server.connect().await);
+    let mut read = async |count| {
+        let range = pb::RangeRequest { key: "key".into(), ..Default::default() };
+        let success = vec![pb::RequestOp { request: Some(Request::RequestRange(range)) }; count];
+        kv.txn(pb::TxnRequest { success, ..Default::default() }).await
+    };
+    read(1).await.unwrap();
+    read(2).await.unwrap_err();
+    std::fs::write(&file, "max-txn-ops: 3\nname: other").unwrap();
+    server.logs("name (line 2) needs a restart").await;
+    read(2).await.unwrap_err();
+    std::fs::write(&file, "unrelated: 3").unwrap();
+    server.logs("is unknown; correct or remove it").await;
+    std::fs::remove_file(&file).unwrap();
+    server.logs("No such file").await;
+    read(2).await.unwrap_err();
+    std::fs::write(&file, "{}").unwrap();
+    eventually(async || read(2).await).await;
+    read(3).await.unwrap_err();
+}

@@ -293,6 +293,15 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
     ),
     option(
         PROCESS,
+        "runtime-config-file",
+        Field::Custom(Kind::Text),
+        "",
+        "YAML or JSON file with settings that need no restart. They override all other sources, \
+         and the member adopts a change of the file by itself.",
+    )
+    .revd_only(),
+    option(
+        PROCESS,
         "check-config",
         Field::Custom(Kind::Bool),
         "false",

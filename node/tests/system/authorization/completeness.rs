@@ -155,7 +155,7 @@ const OTHER_FLAGS: &str = "
     tls- cors host-whitelist enable-grpc-gateway auto-compaction- compaction- logger log- warning-
     enable-log-rotation metrics enable-distributed-tracing distributed-tracing-
     watch-progress-notify-interval corrupt-check-time unsafe-no-fsync auth-token-ttl bcrypt-cost
-    config-file check-config version
+    config-file runtime-config-file check-config version
     listen-addr insecure-discovery insecure-skip-tls-verify namespace resolver- listen-cipher-suites
     debug endpoints-auto-sync-interval dial-keepalive- experimental-serializable-ordering
     experimental-enable-grpc-logging experimental-dns-wait initial-election-tick-advance
