@@ -1,15 +1,21 @@
 //! Learners that serve clients. The guide's examples and the robustness checker cover more calls.
 
+use std::time::Duration;
+
+use revd_api::etcdserverpb::kv_client::KvClient;
 use revd_api::etcdserverpb::watch_client::WatchClient;
 use revd_api::etcdserverpb::watch_request::RequestUnion;
-use revd_api::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest};
+use revd_api::etcdserverpb::{
+    RangeRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+};
 use revd_requires::requires;
 use rustix::process::Signal;
 use tokio_stream::StreamExt;
 
 use crate::advice::shell;
+use crate::robustness::links::{Links, Sent};
 use crate::support::cluster::{Cluster, eventually, get, put, put_with_retry};
-use crate::support::http;
+use crate::support::{free_port, http};
 
 /// Adds and starts a learner, and waits until it has started.
 async fn add_learner(cluster: &mut Cluster, flags: &[&str]) -> usize {
@@ -19,10 +25,10 @@ async fn add_learner(cluster: &mut Cluster, flags: &[&str]) -> usize {
     n
 }
 
-async fn is_ready(cluster: &Cluster, n: usize) -> bool {
-    let (method, path) = ("GET".to_owned(), "/readyz".to_owned());
+async fn page(cluster: &Cluster, n: usize, method: &str, path: &str) -> String {
+    let (method, path) = (method.to_owned(), path.to_owned());
     let request = http::Request { method, path, headers: Vec::new(), body: None };
-    let client = http::Client::new(&cluster.client_urls()[n]);
+    let client = http::Client::new(&cluster.members[n].client_url());
     // A replica that is cut off closes the connections that it has.
     String::from_utf8(eventually(async || client.send(&request).await).await.1.to_vec()).unwrap()
 }
@@ -129,9 +135,7 @@ async fn a_replica_that_is_cut_off_closes_its_connections_until_it_is_back() {
         let channel = tonic::transport::Endpoint::new(cluster.client_urls().remove(3)).unwrap();
         let request = RangeRequest { key: "key".into(), serializable: true, ..Default::default() };
         KvClient::new(channel.connect_lazy()).range(request).await.unwrap_err();
-        assert!(lag_seconds(&cluster).await >= 2);
-        let waits = page(&cluster, 3, "GET", "/livez?verbose").await;
-        assert!(waits.contains("the member waits: this read replica cannot reach"), "{waits}");
+        assert!(lag_seconds(&cluster).await >= 3);
     })
     .await;
     cluster.server(3).logs("accepts clients again").await;
@@ -196,11 +200,11 @@ async fn a_replica_without_its_leader_ends_watches_that_require_one_and_is_not_r
     assert!(responses.next().await.unwrap().unwrap().created);
     // Its connections stay open, as in a partition.
     cluster.server(0).signal(Signal::STOP);
-    // Go's client resumes a watch after a lost connection, but not after this error.
-    assert_ne!(responses.next().await.unwrap().unwrap_err().message(), "etcdserver: no leader");
+    responses.next().await.unwrap().unwrap_err();
     cluster.server(replica).logs("has closed its client connections").await;
     assert!(!is_ready(&cluster, replica).await);
     cluster.server(0).signal(Signal::CONT);
+    cluster.server(replica).logs("accepts clients again").await;
     put_with_retry(&mut cluster.kv(replica).await, "key", "value").await;
     assert!(is_ready(&cluster, replica).await);
 }

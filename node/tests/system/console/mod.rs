@@ -157,7 +157,7 @@ async fn audited(server: &mut Server, user: &str, method: &str, outcome: &str) -
 }
 
 /// A valid request for each write, with its method in the audit log.
-fn writes() -> [(&'static str, &'static str, Value); 8] {
+fn writes() -> [(&'static str, &'static str, Value); 9] {
     let undo = json!({
         "prefix": "k", "revision": "2", "plannedAt": "3",
         "deletesCreated": true, "includesLeased": false,
@@ -171,5 +171,6 @@ fn writes() -> [(&'static str, &'static str, Value); 8] {
         ("transfer-leadership", "ConsoleTransferLeadership", json!({ "member": "1" })),
         ("promote-member", "ConsolePromoteMember", json!({ "member": "1" })),
         ("remove-member", "ConsoleRemoveMember", json!({ "member": "1" })),
+        ("disconnect", "ConsoleDisconnect", json!({ "user": "absent" })),
     ]
 }

@@ -78,6 +78,10 @@ impl Links {
             }
         };
         let _: Result<(), _> = tokio::time::timeout(duration, rescan).await;
+        self.heal();
+    }
+
+    pub fn heal(&self) {
         self.state.send_replace(State::default());
     }
 }

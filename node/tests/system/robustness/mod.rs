@@ -2,7 +2,7 @@
 //! fault, and its model validates the history. The Go part is `tests/etcds/newest/robustness`.
 //! `docs/internals/testing.md` lists the environment variables.
 
-mod links;
+pub(crate) mod links;
 mod plan;
 mod round;
 
