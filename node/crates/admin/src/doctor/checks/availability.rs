@@ -22,6 +22,11 @@ pub(super) fn members(cluster: &Cluster, verdict: &mut Verdict) {
                 format!("{url}/livez?verbose gives the reason"),
                 member.waits.clone().unwrap_or_default(),
             ),
+            (Contact::Responds, _) if member.metric("revd_membership_blocked") == Ok(1) => (
+                format!("self-managed membership is blocked at {name}"),
+                "its metrics report that, so lost members may not be replaced".to_owned(),
+                format!("follow the line `membership` in {url}/readyz?verbose"),
+            ),
             (Contact::Responds, _) => continue,
             (Contact::NoAddress(why), _) => {
                 verdict.skip(Some(member), why);
@@ -128,9 +133,9 @@ fn stalled_quorum(cluster: &Cluster, verdict: &mut Verdict) {
     let (stalled, working): (Vec<_>, Vec<_>) =
         voters().filter(|it| cluster.may_run(it)).partition(|it| is_stalled(it));
     let (count, quorum) = (voters().count(), voters().count() / 2 + 1);
-    // A single voter with a full disk rejects writes at once, as the check `lag` reports.
+    // If all disks are full, deletions work and other writes fail at once, as the check `lag` says.
     let is_explained =
-        count == 1 && stalled.iter().all(|it| stalls(it).all(|it| it == "disk_full"));
+        working.is_empty() && stalled.iter().all(|it| stalls(it).all(|it| it == "disk_full"));
     if !is_explained && working.len() < quorum && working.len() + stalled.len() >= quorum {
         let names = list(stalled.into_iter().map(Member::name));
         verdict.report(
@@ -243,7 +248,9 @@ fn degraded(cluster: &Cluster, member: &Member, verdict: &mut Verdict) -> Option
         "apply" | "event_loop" => {
             ("it is blocked", "check its disk, and its CPU and memory limits")
         }
-        "disk_full" => ("its disk is full", "free space on its disk"),
+        // It applies no deletion that the voters commit without it.
+        "disk_full" if member.is_learner() => ("its disk is full", "free space on its disk"),
+        "disk_full" => ("its disk is full", "free space on its disk, or delete keys and compact"),
         "compaction" => ("it is at the quota while it compacts", "check its disk"),
         "network" => (
             "its messages or the leader's do not arrive",

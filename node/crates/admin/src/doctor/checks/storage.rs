@@ -190,8 +190,8 @@ pub(super) fn compaction(cluster: &Cluster, verdict: &mut Verdict) {
             "the history was never compacted, and will fill the quota".to_owned(),
             format!("{revision} revisions of {keys} keys take {}", size(space.in_use)),
             format!(
-                "start all members with --auto-compaction-retention=8h; to discard the history \
-                 now, run {}{}",
+                "give all members --auto-compaction-retention=8h, by a reload or a restart; to \
+                 discard the history now, run {}{}",
                 cluster.revctl(&format!("compaction {revision}")),
                 archive_caution(cluster)
             ),
