@@ -71,7 +71,7 @@ fn planted_bugs_are_found_by_walks() {
 fn find<W: runs::World<Bug = Bug>>(bugs: impl IntoIterator<Item = (Bug, u64, &'static str)>) {
     let mut report = String::new();
     let mut missed = 0;
-    for (bug, seeds, why) in bugs {
+    for (bug, seeds, why) in bugs.into_iter().step_by(revd_sim::sample(4) as usize) {
         let mut others = 0;
         let found = (0..seeds).find_map(|seed| {
             let failed = without_asserts(|| attempt::<W>(seed, Some(bug), false)).err()?;

@@ -20,7 +20,8 @@ const PARTS: [Part; 27] = [
     Part {
         name: "simulations",
         what: "every seed and fault; the other tiers run only a sample",
-        command: "cargo xtask full --lib --test simulation --test scenarios --test files",
+        command: "cargo xtask full --lib --test simulation --test scenarios --test files \
+                  --test memory",
     },
     Part {
         name: "system",

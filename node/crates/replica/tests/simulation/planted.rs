@@ -147,12 +147,14 @@ fn search(bug: Bug, seeds: u64, why: &str) -> (String, bool) {
 }
 
 /// `REVD_SIM_BUG=…` looks only for bugs whose name contains one of these comma-separated texts.
+/// Otherwise only the long tier looks for all.
 #[test]
 fn planted_bugs_are_found() {
     let wanted = std::env::var("REVD_SIM_BUG").unwrap_or_default();
     let is_wanted =
         |(bug, ..): &&(Bug, u64, &str)| wanted.split(',').any(|it| format!("{bug:?}").contains(it));
-    let planted: Vec<_> = PLANTED.iter().filter(is_wanted).copied().collect();
+    let step = if wanted.is_empty() { revd_sim::sample(4) as usize } else { 1 };
+    let planted: Vec<_> = PLANTED.iter().filter(is_wanted).step_by(step).copied().collect();
     let next = AtomicUsize::new(0);
     let work = || {
         let mut missed = Vec::new();

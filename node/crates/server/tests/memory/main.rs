@@ -148,6 +148,7 @@ impl Run {
     }
 
     /// Sends each request of a method in every shape over gRPC, and in two shapes over JSON.
+    /// Outside the long tier, it sends a sample of the shapes.
     fn method(&mut self, method: &MethodDescriptor) {
         let requests = methods::requests(method.parent_service().name(), method.name());
         assert!(!requests.is_empty(), "methods.rs has no request for {}", method.full_name());
@@ -159,11 +160,14 @@ impl Run {
                 let shaped = plain.shaped(&method.input(), shape, bytes, &mut self.rng);
                 shapes.extend(shaped.map(|message| (shape, message)));
             }
-            for (shape, message) in &shapes {
+            let step = revd_sim::sample(3) as usize;
+            for (shape, message) in shapes.iter().skip(self.rng.place(step)).step_by(step) {
                 self.grpc(method, &format!("{shape:?} {request}"), message);
             }
             let other = self.rng.size(1, shapes.len() - 1);
-            for (shape, message) in [&shapes[0], &shapes[other]] {
+            let both = [&shapes[0], &shapes[other]];
+            let step = step.min(both.len());
+            for (shape, message) in both.into_iter().skip(self.rng.place(step)).step_by(step) {
                 self.json(method, &format!("{shape:?} {request}"), message);
             }
         }
