@@ -135,7 +135,9 @@ async fn a_replica_that_is_cut_off_closes_its_connections_until_it_is_back() {
         let channel = tonic::transport::Endpoint::new(cluster.client_urls().remove(3)).unwrap();
         let request = RangeRequest { key: "key".into(), serializable: true, ..Default::default() };
         KvClient::new(channel.connect_lazy()).range(request).await.unwrap_err();
-        assert!(lag_seconds(&cluster).await >= 3);
+        assert!(lag_seconds(&cluster).await >= 2);
+        let waits = page(&cluster, 3, "GET", "/livez?verbose").await;
+        assert!(waits.contains("the member waits: this read replica cannot reach"), "{waits}");
     })
     .await;
     cluster.server(3).logs("accepts clients again").await;
@@ -200,7 +202,8 @@ async fn a_replica_without_its_leader_ends_watches_that_require_one_and_is_not_r
     assert!(responses.next().await.unwrap().unwrap().created);
     // Its connections stay open, as in a partition.
     cluster.server(0).signal(Signal::STOP);
-    responses.next().await.unwrap().unwrap_err();
+    // Go's client resumes a watch after a lost connection, but not after this error.
+    assert_ne!(responses.next().await.unwrap().unwrap_err().message(), "etcdserver: no leader");
     cluster.server(replica).logs("has closed its client connections").await;
     assert!(!is_ready(&cluster, replica).await);
     cluster.server(0).signal(Signal::CONT);

@@ -72,7 +72,7 @@ const NEWEST: &[Row] = rows! {
 /// The expected differences from the newest release in the session of a kube-apiserver.
 pub const KUBERNETES: &[Row] = rows! {
     "1.15 etcd has it from 3.8 on", "", "", "*header.leader_id": "" => "*";
-    "7.25 revd's own version", "/Status", "", "version": "3.7.4" => "3.7.0";
+    "7.25 revd's own version", "/Status", "", "version": "3.7.5" => "3.7.0";
 };
 
 /// The expected differences from the newest release in the JSON gateway's responses.
