@@ -67,7 +67,7 @@ impl World {
         }
     }
 
-    /// Waits until exactly the wanted members are listed in their roles, and have applied a new write.
+    /// Waits until exactly the wanted members have their roles, and have applied a new write.
     fn converges(&mut self) -> Checked<bool> {
         let (end, writes) = (self.time + DEADLINE, self.totals.acknowledged);
         while self.time < end {
@@ -75,10 +75,10 @@ impl World {
             self.pass(SECOND)?;
             let (voters, size) = (self.oracle.voters(), self.size as usize);
             let is_current = |pod: &Pod| {
+                let votes = pod.ordinal() < pod.process().voters() as usize;
                 pod.member().is_some_and(|it| {
                     self.oracle.is_member(it.id())
-                        && voters.contains(&it.id())
-                            == (pod.ordinal() < pod.process().voters() as usize)
+                        && voters.contains(&it.id()) == votes
                         && it.process.machine.applied().index.0 > before
                 })
             };
