@@ -154,8 +154,8 @@ impl Config {
             reload::check_limits(&config.server, None, in_use).map_err(Stop::Refused)?;
             return Err(Stop::Checked { report: report::table(rows()), notices });
         }
-        // A pipe would be empty the next time, and so would reset every setting.
         let path = path.or_else(|| Some(runtime_file.as_ref()?.path.clone()));
+        // A pipe would be empty the next time, and so would reset every setting.
         let reloader = path.filter(|path| path.is_file()).map(|path| Reloader {
             is_empty: values.iter().next().is_none(),
             running: rows(),

@@ -88,7 +88,7 @@ impl Reloader {
                 continue;
             }
             let [from, to] = [&*running, &new].map(|it| redact::value(setting, it).into_owned());
-            if table::options().any(|option| option.name == *setting && option.is_reloaded) {
+            if table::is_reloaded(setting) {
                 tracing::warn!(setting, from, to, "changed a setting");
                 (*running, changes) = (new, changes + 1);
             } else {

@@ -21,8 +21,7 @@ impl RuntimeFile {
         let Some(path) = path.map(PathBuf::from) else { return Ok(None) };
         let content = file::content(&path)?.as_ref().to_vec();
         let settings = file::parse(&path, &content)?;
-        let is_reloaded = |name| table::options().any(|it| it.name == name && it.is_reloaded);
-        if let Some((_, value)) = settings.iter().find(|(name, _)| !is_reloaded(*name)) {
+        if let Some((_, value)) = settings.iter().find(|(name, _)| !table::is_reloaded(name)) {
             let reason = format!("{} needs a restart; set it as a flag instead", value.origin);
             return Err(file::file_error(&path, &reason));
         }

@@ -17,3 +17,8 @@ type Field = super::options::Field<revd_server::Config>;
 pub(crate) fn options() -> impl Iterator<Item = &'static OptionSpec> {
     [member::OPTIONS, cluster::OPTIONS, tls::OPTIONS, operations::OPTIONS].into_iter().flatten()
 }
+
+/// Whether a reload adopts the option with this name.
+pub(crate) fn is_reloaded(name: &str) -> bool {
+    options().any(|option| option.name == name && option.is_reloaded)
+}

@@ -34,9 +34,7 @@ async fn page(cluster: &Cluster, n: usize, method: &str, path: &str) -> String {
 }
 
 async fn is_ready(cluster: &Cluster, n: usize) -> bool {
-    page(cluster, n, "GET", "/readyz").await
-        == "ok
-"
+    page(cluster, n, "GET", "/readyz").await == "ok\n"
 }
 
 async fn lag_seconds(cluster: &Cluster) -> u64 {
@@ -107,15 +105,7 @@ async fn the_role_needs_no_flag_and_a_promotion_needs_a_confirmation() {
     let (_, learner) = cluster.add(0, true).await.unwrap();
     cluster.remove(0, learner).await.unwrap();
 
-    assert_eq!(
-        revctl("member list")
-            .matches(
-                ", true, read replica
-"
-            )
-            .count(),
-        2
-    );
+    assert_eq!(revctl("member list").matches(", true, read replica\n").count(), 2);
     assert!(revctl("doctor").contains("Read replicas: m"));
     let rejected = revctl(&format!("member promote {id}"));
     assert!(rejected.contains(&format!("member promote --read-replica {id}`")), "{rejected}");

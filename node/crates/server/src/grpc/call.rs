@@ -114,3 +114,8 @@ impl<T> fmt::Debug for Messages<T> {
         f.write_str("Messages")
     }
 }
+
+/// Whether the metadata `name` is `true`.
+pub(crate) fn is_set(metadata: &HeaderMap, name: &str) -> bool {
+    metadata.get(name).is_some_and(|value| value == "true")
+}

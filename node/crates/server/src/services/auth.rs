@@ -173,8 +173,8 @@ impl AuthService {
         call: Call<pb::AuthenticateRequest>,
     ) -> Result<pb::AuthenticateResponse, Status> {
         self.context.admit(&call)?;
-        let scope = match call.metadata.get(revd_client::LOCAL_LOGIN) {
-            Some(value) if value == "true" && !self.reaches_quorum().await => TokenScope::Member,
+        let scope = match crate::grpc::call::is_set(&call.metadata, revd_client::LOCAL_LOGIN) {
+            true if !self.reaches_quorum().await => TokenScope::Member,
             _ => self.read_barrier().await.map(|()| TokenScope::Cluster)?,
         };
         let pb::AuthenticateRequest { name, password } = call.message;

@@ -15,7 +15,7 @@ use super::header;
 use crate::auth::audit;
 use crate::bootstrap::added_member_id;
 use crate::errors::{self, EtcdError};
-use crate::grpc::call::Call;
+use crate::grpc::call::{Call, is_set};
 use crate::status::{Code, Status};
 
 /// The handlers of the Cluster service.
@@ -91,17 +91,13 @@ pub(crate) fn to_message(member: &Member) -> pb::Member {
     member.clone().into()
 }
 
-fn names_read_replica<T>(call: &Call<T>) -> bool {
-    call.metadata.get(READ_REPLICA).is_some_and(|value| value == "true")
-}
-
 impl ClusterService {
     pub(crate) async fn member_add(
         &self,
         call: Call<pb::MemberAddRequest>,
     ) -> Result<pb::MemberAddResponse, Status> {
         let caller = self.context.admit(&call)?;
-        let is_read_replica = call.message.is_learner && names_read_replica(&call);
+        let is_read_replica = call.message.is_learner && is_set(&call.metadata, READ_REPLICA);
         let pb::MemberAddRequest { peer_urls, is_learner } = call.message;
         if !are_peer_urls(&peer_urls) {
             return Err(EtcdError::MemberBadUrls.into());
@@ -174,7 +170,7 @@ impl ClusterService {
         })?;
         let pb::MemberPromoteRequest { id } = call.message;
         if self.member(id).is_some_and(|it| it.is_read_replica) {
-            self.check_replica_promotion(id, names_read_replica(&call))?;
+            self.check_replica_promotion(id, is_set(&call.metadata, READ_REPLICA))?;
         }
         let members = self.change("MemberPromote", Membership::Promote(id), &caller).await?;
         let header = header::at(&self.context.member, 0);

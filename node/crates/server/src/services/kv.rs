@@ -119,7 +119,8 @@ impl KvService {
     ) -> Option<impl Future<Output = Result<(), Status>> + use<'a>> {
         let (check, limits) = (self.check(account, caller, command), &self.context.limits);
         let prefetch = if check.is_ok() { self.prefetch(command, account) } else { None };
-        let (delay, unadmitted) = match (&check, limits.write_costs(command)) {
+        let costs = check.as_ref().ok().and_then(|_| limits.write_costs(command));
+        let (delay, unadmitted) = match (&check, costs) {
             (Ok(None), Some(costs)) => (limits.admit_write(account, costs, deadline), None),
             (Ok(Some(_)), Some(costs)) => (None, Some((Arc::clone(limits), costs))),
             _ => (None, None),

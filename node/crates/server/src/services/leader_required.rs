@@ -16,7 +16,7 @@ use revd_net::task::boxed;
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 
-use crate::grpc::call::Call;
+use crate::grpc::call::{self, Call};
 
 /// The election timeouts without a leader after which streams fail.
 const LEADERLESS_TIMEOUTS_MAX: u32 = 3;
@@ -24,7 +24,7 @@ const LEADERLESS_TIMEOUTS_MAX: u32 = 3;
 const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(super) fn is_set(metadata: &HeaderMap) -> bool {
-    metadata.get("hasleader").is_some_and(|value| value == "true")
+    call::is_set(metadata, "hasleader")
 }
 
 fn election_timeout(member: &Handle) -> Duration {
@@ -64,7 +64,7 @@ impl Requirement {
 
     pub(super) fn of<T>(call: &Call<T>) -> Self {
         match call.method.name {
-            _ if call.metadata.get(HAS_FAILOVER).is_some_and(|it| it == "true") => Self::Available,
+            _ if call::is_set(&call.metadata, HAS_FAILOVER) => Self::Available,
             "LeaseKeepAlive" => Self::Forwarding,
             _ => Self::Accepting,
         }

@@ -17,7 +17,7 @@ use super::{backup, downgrade};
 use crate::ETCD_VERSION;
 use crate::auth::audit;
 use crate::errors::{self, EtcdError};
-use crate::grpc::call::Call;
+use crate::grpc::call::{Call, is_set};
 use crate::limits::ReadClass;
 use crate::status::Status;
 
@@ -214,7 +214,7 @@ impl MaintenanceService {
         let pb::MoveLeaderRequest { target_id } = call.message;
         let status = self.context.member.status();
         if status.leader != status.member_id {
-            if call.metadata.get(revd_client::TO_LEADER).is_none_or(|value| value != "true") {
+            if !is_set(&call.metadata, revd_client::TO_LEADER) {
                 return Err(EtcdError::NotLeader.into());
             }
             let (subject, transfer) =
