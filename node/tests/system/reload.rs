@@ -111,7 +111,10 @@ async fn compaction_the_log_level_and_the_limits_for_clients_change() {
 
     it.put_large().await.unwrap();
     it.reload("experimental-max-client-bytes: 1600kB");
-    let rejection = eventually(async || it.put_large().await.err().ok_or("it is accepted")).await;
+    it.report_with("revd_client_memory_limit_bytes 1600000").await;
+    // The earlier connection may be closed, if it has held more than the new limit.
+    it.kv = KvClient::new(it.server.connect().await);
+    let rejection = it.put_large().await.unwrap_err();
     assert!(rejection.message().contains("too much memory"), "{rejection}");
 }
 
