@@ -1,5 +1,7 @@
 //! A gRPC client that calls methods by name. Unlike `revd_client`, it never retries or resumes.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use http::uri::PathAndQuery;
 use prost::Message;
@@ -17,6 +19,8 @@ use crate::support::cluster::WAIT_TIMEOUT;
 
 /// How many calls [`Client::pipeline`] keeps in flight.
 const PIPELINE_CALLS: usize = 1_000;
+
+const RESPONSE_TIMEOUT: Duration = WAIT_TIMEOUT.saturating_mul(5);
 
 /// The path of `Service/Method`.
 pub fn path(method: &str) -> PathAndQuery {
@@ -58,11 +62,15 @@ impl Client {
     }
 
     async fn unary(&self, method: &str, request: Vec<u8>) -> Result<Bytes, Status> {
-        let mut responses = self.start(method, request, true).await?.responses;
-        let response = responses.message().await?.expect("a unary call has a response");
-        // Otherwise the server would count the call as cancelled.
-        responses.trailers().await?;
-        Ok(response)
+        let call = async {
+            let mut responses = self.start(method, request, true).await?.responses;
+            let response = responses.message().await?.expect("a unary call has a response");
+            // Otherwise the server would count the call as cancelled.
+            responses.trailers().await?;
+            Ok(response)
+        };
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, call).await;
+        response.unwrap_or_else(|_| panic!("{method}: no response"))
     }
 
     pub async fn try_call<R: Message + Default>(
@@ -150,7 +158,7 @@ impl Stream {
     }
 
     pub async fn next<R: Message + Default>(&mut self) -> Option<R> {
-        let response = tokio::time::timeout(5 * WAIT_TIMEOUT, self.responses.message()).await;
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, self.responses.message()).await;
         Some(R::decode(response.expect("no response").unwrap()?).unwrap())
     }
 

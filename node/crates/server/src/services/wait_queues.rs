@@ -78,8 +78,9 @@ impl WaitQueues {
         let (services, account) = (self.services.clone(), account.clone());
         let client =
             Client::new(InternalChannel { services, principal, account }).with_one_server();
-        // The member's own timeout must come first, whatever the election timeout.
-        let client = client.with_call_timeout(2 * self.context.member.request_timeout());
+        // The member limits the waits for a quorum, and the caller's deadline all others. A further
+        // timeout would fail the waiters of a long queue, whose reads wait for each other.
+        let client = client.with_call_timeout(Duration::MAX);
         client.has_seen(self.context.member.view().revision().0);
         client
     }
