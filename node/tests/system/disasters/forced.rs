@@ -45,13 +45,9 @@ async fn the_flag_acts_once_and_again_after_a_start_without_it() {
 
     let seen = set(&mut cluster, 0, "last").await;
     [0, second, third].into_iter().for_each(|n| cluster.kill(n));
-    let earlier = cluster.members[0].read_log().len();
     cluster.start_member(0);
-    eventually(async || {
-        let log = cluster.members[0].read_log();
-        log[earlier..].contains("starting local member").then_some(()).ok_or(log)
-    })
-    .await;
+    // Unlike the log line of the start, a response shows that it has recorded the flag's absence.
+    assert_eq!(cluster.list_local(0).await.len(), 3);
     cluster.kill(0);
     cluster.start_member_with(0, &[FLAG]);
     assert_eq!(value(&mut cluster, 0).await, "last");
