@@ -10,12 +10,14 @@ use revd_api::etcdserverpb::{
 };
 use revd_requires::requires;
 use rustix::process::Signal;
+use tokio::task::spawn_blocking;
 use tokio_stream::StreamExt;
 
 use crate::advice::shell;
 use crate::robustness::links::{Links, Sent};
 use crate::support::cluster::{Cluster, eventually, get, put, put_with_retry};
-use crate::support::{free_port, http};
+use crate::support::etcds::last_release;
+use crate::support::{Server, free_port, http};
 
 /// Adds and starts a learner, and waits until it has started.
 async fn add_learner(cluster: &mut Cluster, flags: &[&str]) -> usize {
@@ -69,11 +71,19 @@ async fn while_cut(links: &Links, cut: &[[usize; 2]], observe: impl Future<Outpu
     }
 }
 
-/// A plain watch of `key`, which has been created.
-async fn watch(cluster: &mut Cluster, n: usize) -> tonic::Streaming<WatchResponse> {
+/// A watch of `key`, which has been created.
+async fn watch(
+    cluster: &mut Cluster,
+    n: usize,
+    requires_leader: bool,
+) -> tonic::Streaming<WatchResponse> {
     let create = WatchCreateRequest { key: "key".into(), ..WatchCreateRequest::default() };
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let requests = tokio_stream::once(create).chain(tokio_stream::pending());
+    let mut requests =
+        tonic::Request::new(tokio_stream::once(create).chain(tokio_stream::pending()));
+    if requires_leader {
+        requests.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    }
     let mut client = WatchClient::new(cluster.connect(n).await);
     let mut responses = client.watch(requests).await.unwrap().into_inner();
     assert!(responses.next().await.unwrap().unwrap().created);
@@ -113,11 +123,38 @@ async fn the_role_needs_no_flag_and_a_promotion_needs_a_confirmation() {
     assert_eq!(revctl("member list").matches("read replica").count(), 1);
 }
 
+#[requires(last_release)]
+#[tokio::test]
+async fn a_replica_serves_during_an_upgrade_and_a_rollback_in_either_order() {
+    let mut cluster = Cluster::configure(1, "http", &[]);
+    let (old, new) = (last_release(), cluster.program.clone());
+    cluster.run(&old).await;
+    cluster.add(0, true).await.unwrap();
+    cluster.members[1].flags.push("--read-replica".to_owned());
+    let steps = [(1, &old), (1, &new), (0, &new), (1, &old), (0, &old), (0, &new), (1, &new)];
+    for (step, (n, program)) in steps.into_iter().enumerate() {
+        cluster.members[n].server.take().map(Server::terminate);
+        cluster.start_program(n, program);
+        let (mut kv, value) = (cluster.kv(1).await, step.to_string());
+        eventually(async || put(&mut kv, "key", &value).await).await;
+        assert_eq!(get(&mut cluster.kv(0).await, "key", false).await, Some(value));
+        assert!(is_ready(&cluster, 1).await);
+    }
+    eventually(async || {
+        let members = cluster.list(0).await;
+        members.iter().any(|it| it.is_read_replica).then_some(()).ok_or(format!("{members:?}"))
+    })
+    .await;
+    cluster.members[1].flags.pop();
+    cluster.run(&new).await;
+    put_with_retry(&mut cluster.kv(1).await, "key", "without the flag").await;
+}
+
 #[tokio::test]
 #[ignore = "full tier: cargo xtask full"]
 async fn a_replica_that_is_cut_off_closes_its_connections_until_it_is_back() {
     let (mut cluster, links) = start_with_relays().await;
-    let mut responses = watch(&mut cluster, 3).await;
+    let mut responses = watch(&mut cluster, 3, false).await;
     while_cut(&links, &[[3, 0], [3, 1], [3, 2]], async {
         responses.next().await.unwrap().unwrap_err();
         let rejected = page(&cluster, 3, "POST", "/v3/maintenance/status").await;
@@ -128,6 +165,11 @@ async fn a_replica_that_is_cut_off_closes_its_connections_until_it_is_back() {
         assert!(lag_seconds(&cluster).await >= 2);
         let waits = page(&cluster, 3, "GET", "/livez?verbose").await;
         assert!(waits.contains("the member waits: this read replica cannot reach"), "{waits}");
+        // The relays need this thread.
+        let doctor = format!("revctl --endpoints {} doctor || :", cluster.members[0].client_url());
+        let report = spawn_blocking(move || shell(env!("CARGO_TARGET_TMPDIR").as_ref(), &doctor));
+        let report = report.await.unwrap();
+        assert!(report.contains("m3 runs, but takes no part in the cluster"), "{report}");
     })
     .await;
     cluster.server(3).logs("accepts clients again").await;
@@ -138,7 +180,7 @@ async fn a_replica_that_is_cut_off_closes_its_connections_until_it_is_back() {
 #[ignore = "full tier: cargo xtask full"]
 async fn a_replica_that_reaches_a_voter_stays_in_service() {
     let (mut cluster, links) = start_with_relays().await;
-    let (mut responses, leader) = (watch(&mut cluster, 3).await, cluster.leader().await);
+    let (mut responses, leader) = (watch(&mut cluster, 3, false).await, cluster.leader().await);
     while_cut(&links, &[[3, leader]], async {
         eventually(async || (cluster.leader().await != leader).then_some(()).ok_or("it stays"))
             .await;
@@ -182,14 +224,7 @@ async fn eight_replicas_serve_reads_are_not_promoted_and_are_not_needed_for_writ
 async fn a_replica_without_its_leader_ends_watches_that_require_one_and_is_not_ready() {
     let mut cluster = Cluster::start(1);
     let replica = add_learner(&mut cluster, &["--read-replica"]).await;
-    let create = WatchCreateRequest { key: "key".into(), ..WatchCreateRequest::default() };
-    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let mut request =
-        tonic::Request::new(tokio_stream::once(create).chain(tokio_stream::pending()));
-    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
-    let mut client = WatchClient::new(cluster.connect(replica).await);
-    let mut responses = client.watch(request).await.unwrap().into_inner();
-    assert!(responses.next().await.unwrap().unwrap().created);
+    let mut responses = watch(&mut cluster, replica, true).await;
     // Its connections stay open, as in a partition.
     cluster.server(0).signal(Signal::STOP);
     // Go's client resumes a watch after a lost connection, but not after this error.

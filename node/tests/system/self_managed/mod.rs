@@ -13,7 +13,7 @@ use revd_requires::requires;
 
 use crate::support;
 use crate::support::certificates::Authority;
-use crate::support::cluster::{Cluster, WAIT_TIMEOUT, put, put_with_retry};
+use crate::support::cluster::{Cluster, WAIT_TIMEOUT, eventually, put, put_with_retry};
 use crate::support::http::Request;
 use crate::support::{Server, scratch};
 use pods::Pods;
@@ -60,8 +60,22 @@ async fn members_beyond_the_number_of_voters_are_read_replicas() {
     pods.cluster.start_member_with(2, &["--cluster-voters=2"]);
     pods.has_roles("vvr").await;
     assert_ne!(pods.cluster.id(2).await, lost);
+
+    // A replica that is down does not keep the number of voters from falling.
+    pods.cluster.kill(2);
+    for n in 0..2 {
+        pods.cluster.members[n].server.take().map(Server::terminate);
+        pods.cluster.start_member_with(n, &["--cluster-voters=1"]);
+    }
+    eventually(async || {
+        let members = pods.cluster.list_local(0).await;
+        let replicas = members.iter().filter(|it| it.is_read_replica).count();
+        (replicas == 2).then_some(()).ok_or(format!("{members:?}"))
+    })
+    .await;
+    pods.cluster.start_member_with(2, &["--cluster-voters=1"]);
     pods.write("size", "2");
-    pods.has_roles("vv").await;
+    pods.has_roles("vr").await;
 }
 
 #[tokio::test]
@@ -80,6 +94,8 @@ async fn the_cluster_follows_its_size_and_a_removed_member_starts_over() {
     pods.write("size", "three");
     pods.shows(0, "/readyz?verbose", 200, "must contain only a number").await;
     pods.shows(0, "/metrics", 200, "\nrevd_membership_blocked 1\n").await;
+    let report = pods.revctl(0, "doctor").unwrap_err();
+    assert!(report.contains("self-managed membership is blocked at m0"), "{report}");
     while pods.cluster.leader().await != 2 {
         // An election can interrupt the transfer.
         let leader = pods.cluster.leader().await;
