@@ -80,7 +80,7 @@ pub(super) fn of_preface_error(error: &io::Error, has_tls: bool) -> Diagnosis {
             (true, false) => (
                 Kind::WrongScheme,
                 "the connection was closed without a response; if the server uses TLS, use \
-                 https:// in the endpoint URL",
+                 https:// in the endpoint URL; if it is a read replica, check its /livez?verbose",
             ),
             (true, true) => (
                 Kind::ConnectionLost,
