@@ -69,7 +69,7 @@ pub(crate) const NO_EFFECT: &[NoEffectOption] = &[
         "downgrade-check-time",
         Kind::Duration,
         "5000000000ns",
-        "A rollback of revd needs no preparation.",
+        "A rollback of revd has no downgrade phase to check.",
     ),
     not_needed(
         "log-package-levels",
