@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-/// Formats each byte as `\xNN`.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect()
-}
+pub use revd_net::fields::shell::hex;
 
 /// Quotes as Go's `%q` does.
 pub fn quote(bytes: &[u8]) -> String {

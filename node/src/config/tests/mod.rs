@@ -342,10 +342,18 @@ fn example(kind: value::Kind) -> &'static str {
 
 #[test]
 fn every_etcd_flag_and_variable_is_accepted() {
-    let special = ["version", "check-config", "proxy", "config-file", "feature-gates", "logger"];
+    let special = [
+        "version",
+        "check-config",
+        "proxy",
+        "config-file",
+        "runtime-config-file",
+        "feature-gates",
+        "logger",
+    ];
     let texts = ["metrics", "log-format", "auto-compaction-mode", "auto-compaction-retention"];
     for name in options::names() {
-        if special.contains(&name) || texts.contains(&name) || name == "runtime-config-file" {
+        if special.contains(&name) || texts.contains(&name) {
             continue;
         }
         // These options require another one.

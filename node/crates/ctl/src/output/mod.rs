@@ -8,6 +8,7 @@ pub(crate) mod json;
 pub(crate) mod table;
 pub(crate) mod terminal;
 
+use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal, Write};
 
@@ -87,17 +88,19 @@ impl Output {
     /// Writes a line that has names in it. On a terminal it stays one line, from left to right.
     pub(crate) fn name_line(&mut self, text: impl Display) -> Outcome {
         self.names(text.to_string().as_bytes())?;
-        self.write(
-            b"
-",
-        )
+        self.write(b"\n")
     }
 
     /// Writes a part of such a line.
     pub(crate) fn names(&mut self, bytes: &[u8]) -> Outcome {
-        match self.is_terminal {
-            true => self.write(terminal::escape_line(bytes).as_bytes()),
-            false => self.write(bytes),
+        self.write(&self.on_one_line(bytes))
+    }
+
+    fn on_one_line<'a>(&self, bytes: &'a [u8]) -> Cow<'a, [u8]> {
+        if self.is_terminal {
+            terminal::escape_line(bytes).into_bytes().into()
+        } else {
+            bytes.into()
         }
     }
 

@@ -10,9 +10,8 @@ impl Output {
     pub(crate) fn rows(&mut self, header: &[&str], rows: &[Vec<String>]) -> Outcome {
         match self.format {
             Format::Table => {
-                let escape = |cell: &String| match self.is_terminal {
-                    true => super::terminal::escape_line(cell.as_bytes()),
-                    false => cell.clone(),
+                let escape = |cell: &String| {
+                    String::from_utf8_lossy(&self.on_one_line(cell.as_bytes())).into_owned()
                 };
                 let escaped = |row: &Vec<String>| row.iter().map(escape).collect();
                 self.write(draw(header, &Vec::from_iter(rows.iter().map(escaped))).as_bytes())

@@ -10,6 +10,12 @@ pub fn is_control(character: char) -> bool {
         || matches!(character, '\u{2066}'..='\u{2069}')
 }
 
+/// Formats each byte as `\xNN`.
+#[must_use]
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect()
+}
+
 /// Quotes a word for a shell, unless it needs no quotes. Backticks are escaped too, because
 /// messages enclose commands in them.
 #[must_use]
@@ -20,7 +26,7 @@ pub fn shell_word(bytes: &[u8]) -> String {
         Ok(word) if !word.contains(|it: char| is_control(it) || it == '`') => {
             format!("'{}'", word.replace('\'', r"'\''"))
         }
-        _ => format!("$'{}'", String::from_iter(bytes.iter().map(|it| format!("\\x{it:02x}")))),
+        _ => format!("$'{}'", hex(bytes)),
     }
 }
 

@@ -159,12 +159,11 @@ impl Planner {
         let missing = (0..size).filter(|ordinal| survey.at(*ordinal).and_then(member).is_none());
         let missing: Vec<u32> = missing.collect();
         let has_voters = missing.iter().all(|ordinal| *ordinal >= survey.own.process.voters());
-        match if has_voters { self.shrink(now, view, survey)? } else { Action::None } {
-            Action::None if !missing.is_empty() => {
-                Err(Reason::waiting(format!("waiting for {}", list_ordinals(&missing))))
-            }
-            action => Ok(action),
+        let action = if has_voters { self.shrink(now, view, survey)? } else { Action::None };
+        if matches!(action, Action::None) && !missing.is_empty() {
+            return Err(Reason::waiting(format!("waiting for {}", list_ordinals(&missing))));
         }
+        Ok(action)
     }
 
     /// Removes a member beyond the size, or one that is to join again as a read replica. All
