@@ -1,6 +1,7 @@
 //! Stores the limits and the owners of leases, and gives the store its quotas.
 
 use prost::Message;
+use revd_btree::internal::row_space;
 use revd_mvcc::internal::{PrefixQuota, Usage, set_quotas};
 use revd_mvcc::store::{Fatal, Key, Table};
 use revd_mvcc::{LeaseId, Store};
@@ -75,14 +76,16 @@ impl Machine {
         Ok(Ok(()))
     }
 
+    /// Reserves the space for [`Machine::add_owner`], because a grant cannot be repeated.
+    pub(super) fn reserve_owner(&mut self, user: &str) -> Result<(), Fatal> {
+        self.store.admit_rows(row_space(user.len()))
+    }
+
     /// Records the owner of a lease that was just granted.
     pub(super) fn add_owner(&mut self, lease: i64, user: &str) -> Result<(), Fatal> {
+        self.store.put_row(TENANCY, owner_row(lease), user.as_bytes())?;
         self.tenancy.owners_mut().insert(lease, user);
-        match self.store.put_row(TENANCY, owner_row(lease), user.as_bytes()) {
-            // The grant cannot be repeated. The owner is then known until the next start.
-            Err(fatal) if fatal.is_full() => Ok(()),
-            stored => stored,
-        }
+        Ok(())
     }
 
     /// Forgets the owner of a lease that has ended.

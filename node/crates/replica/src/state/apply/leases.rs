@@ -20,11 +20,15 @@ pub(super) fn grant(
     if planted(Bug::GrantBeforeWrite) {
         result.leases.push(LeaseChange::Granted { id, ttl });
     }
+    let has_owner = !author.user.is_empty();
+    if has_owner {
+        machine.reserve_owner(&author.user)?;
+    }
     let done = machine.store.grant(LeaseId(id), ttl)?;
     if done.is_ok() && !planted(Bug::GrantBeforeWrite) {
         result.leases.push(LeaseChange::Granted { id, ttl });
     }
-    if done.is_ok() && !author.user.is_empty() {
+    if done.is_ok() && has_owner {
         machine.add_owner(id, &author.user)?;
     }
     Ok(done.map(|_| Response::Granted { id, ttl }).map_err(Rejected::KeySpace))

@@ -15,7 +15,7 @@ use revd_replica::v2::{self, Operation, Rule};
 use revd_replica::{AlarmAction, Command, Follow, Membership};
 
 use super::kinds::NOW;
-use super::kinds::Step::{self, Alarm, Auth, Members, Migration, NewTerm, Plain, V2};
+use super::kinds::Step::{self, Alarm, Auth, Members, Migration, NewTerm, OwnedLease, Plain, V2};
 use super::member::{self, Member, OWN, TERM};
 
 pub(super) struct Case {
@@ -118,6 +118,7 @@ fn keys(rich: &Sim) -> Vec<Case> {
         ),
         ("compact", Plain(Command::Compact { revision: 99, physical: false })),
         ("lease grant", lease(3)),
+        ("lease grant to a user", OwnedLease("u".repeat(60_000))),
         ("lease revoke", Plain(Command::LeaseRevoke { id: 1 })),
         ("lease expiry", Plain(Command::LeaseExpire { id: 2, term: TERM })),
         ("lease checkpoint", lease_checkpoint(vec![(1, 20), (77, 5), (2, 10)])),

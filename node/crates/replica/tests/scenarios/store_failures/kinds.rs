@@ -12,6 +12,8 @@ pub(super) enum Step {
     /// The empty entry of a new leader.
     NewTerm,
     Plain(Command),
+    /// The grant of a lease to the user with this name.
+    OwnedLease(String),
     Alarm(AlarmAction),
     Members(Membership),
     Auth(Change),
@@ -27,6 +29,7 @@ impl Step {
         match self.clone() {
             Self::NewTerm => None,
             Self::Plain(command) => Some(command),
+            Self::OwnedLease(_) => Some(Command::LeaseGrant { id: 3, ttl: 60 }),
             Self::Alarm(action) => {
                 Some(Command::Alarm { action, member: 3, alarm: AlarmType::NoSpace })
             }
@@ -71,7 +74,7 @@ macro_rules! kinds {
     };
 }
 
-use Step::{Alarm, Auth, Members, Migration, NewTerm, Plain, V2};
+use Step::{Alarm, Auth, Members, Migration, NewTerm, OwnedLease, Plain, V2};
 
 // For a new command, add a line here and a case in `cases.rs`.
 kinds! {
@@ -81,6 +84,7 @@ kinds! {
     Plain(Command::Txn(_)) => Reservation,
     Plain(Command::Compact { .. }) => EachWrite,
     Plain(Command::LeaseGrant { .. }) => Reservation,
+    OwnedLease(_) => Reservation,
     Plain(Command::LeaseRevoke { .. }) => Reservation,
     Plain(Command::LeaseExpire { .. }) => Reservation,
     Plain(Command::LeaseCheckpoint { .. }) => Reservation,

@@ -149,7 +149,10 @@ pub(super) fn entry(index: u64, step: &Step) -> Entry {
         Some(Command::Membership(_)) => EntryKind::Configuration,
         Some(_) => EntryKind::Normal,
     };
-    let author = Author::from(&Caller::Internal);
+    let author = match step {
+        Step::OwnedLease(user) => Author { user: user.clone(), ..Author::default() },
+        _ => Author::from(&Caller::Internal),
+    };
     let data = command.map(|command| command.encode(RequestId(index), &author));
     Entry { term: Term(TERM), index: Index(index), kind, data: data.unwrap_or_default() }
 }
