@@ -160,8 +160,8 @@ impl World {
             return Ok(());
         }
         self.plan.damage = 0;
-        // Messages sent before the faults stopped may still depose a leader.
-        let quiet = self.time + self.plan.outage + 8 * self.plan.delay.1;
+        // Messages sent before the faults stopped may still depose a leader, or change the members.
+        let quiet = self.last_duplicate.max(self.time + self.plan.outage) + 8 * self.plan.delay.1;
         while self.time < quiet {
             self.next()?;
         }

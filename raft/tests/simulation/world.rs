@@ -39,6 +39,8 @@ pub(crate) struct World {
     pub(crate) totals: Totals,
     /// Whether fault injection and random requests have stopped.
     pub(crate) healing: bool,
+    /// When the last duplicate of a message arrives. It may be delayed far longer than an original.
+    pub(crate) last_duplicate: Time,
     /// The number of requests so far.
     pub(crate) requests: u64,
     /// Requests sent after the faults stopped that were applied at the member that received them.
@@ -132,6 +134,7 @@ impl World {
             oracle: Oracle::new(&initial),
             totals: Totals::default(),
             healing: false,
+            last_duplicate: 0,
             requests: 0,
             acknowledged: BTreeSet::new(),
             transfer: None,
@@ -424,6 +427,7 @@ impl World {
         let [first, second] = self.network.arrivals(&mut self.chance, self.time, way);
         if let Some(time) = second {
             self.totals.repeated += 1;
+            self.last_duplicate = self.last_duplicate.max(time);
             self.queue.push(time, Event::Deliver(message.clone()));
         }
         match first {
