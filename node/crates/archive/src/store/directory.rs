@@ -69,7 +69,9 @@ impl Store for Directory {
     }
 
     fn delete(&self, name: &str) -> io::Result<()> {
-        found(self.disk.remove(&self.root.join(name)))?;
+        let path = self.root.join(name);
+        found(self.disk.remove(&path))?;
+        found(self.disk.sync_dir(path.parent().unwrap_or(&self.root)))?;
         // This ends at the first directory that is not empty.
         let mut parents = name.rmatch_indices('/').map(|(at, _)| self.root.join(&name[..at]));
         drop(parents.try_for_each(|parent| self.disk.remove_dir(&parent)));

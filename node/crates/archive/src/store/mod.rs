@@ -32,7 +32,8 @@ pub trait Store: Send + Sync {
     /// Reads a file. Returns `None` if it does not exist.
     fn get(&self, name: &str) -> io::Result<Option<Bytes>>;
 
-    /// Deletes a file. Succeeds if it does not exist.
+    /// Deletes a file durably, because readers rely on the order of deletions. Succeeds if it does
+    /// not exist.
     fn delete(&self, name: &str) -> io::Result<()>;
 
     /// Returns the names of the top-level directories, and possibly of other entries.

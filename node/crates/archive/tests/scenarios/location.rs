@@ -1,8 +1,8 @@
-//! The marker of a location: encryption, and a directory that is not mounted.
+//! The marker of a location, and a directory that is not mounted or loses power.
 
 use std::sync::Arc;
 
-use revd_archive::{Archive, Directory, Keys, Options, Target};
+use revd_archive::{Archive, Directory, Keys, Options, Store, Target};
 
 use crate::member::{Member, failures, state, timeline};
 
@@ -59,4 +59,19 @@ fn nothing_is_written_beneath_a_mount_point_also_after_a_restart() {
     member.restart_archiver(open(&other));
     member.write_segments(2);
     assert_eq!(state(&member.archive, Target::Latest).unwrap(), "b=, a=8");
+}
+
+#[test]
+fn a_power_failure_brings_back_no_deleted_file() {
+    for seed in 0..20 {
+        let disk = revd_disk::Sim::new(seed);
+        let store = Directory::new(Arc::new(disk.clone()), "/archive");
+        let names = ["timeline/kept", "timeline/segment", "timeline/part", "other/part"];
+        names.iter().for_each(|name| store.put(name, "bytes".into()).unwrap());
+        names[1..].iter().for_each(|name| store.delete(name).unwrap());
+        disk.crash(seed);
+        let exist = names.map(|name| store.get(name).unwrap().is_some());
+        assert_eq!(exist, [true, false, false, false], "seed {seed}");
+        store.delete("other/part").unwrap();
+    }
 }
