@@ -121,6 +121,17 @@ impl World {
             self.totals.shrunk += 1;
             return Ok(());
         }
+        // Forcing a cluster at a read replica has made it a voter. It joins again as a replica,
+        // once all the voters that are wanted have their votes.
+        if let Some(wanted) = self.pods[idx].voters_max.filter(|it| place >= *it)
+            && !member.is_learner
+        {
+            let voters = leader.view.members.iter().filter(|it| !it.is_learner);
+            let staying = voters.filter(|it| ordinal(&it.name).is_some_and(|at| at < wanted));
+            if staying.count() == wanted as usize {
+                return Ok(());
+            }
+        }
         let is_active = leader.heard_at.get(id).is_some_and(|at| at + SILENCE > self.time);
         ensure!(!is_active, "{idx} removes {}, which is still active", member.name);
         let has_volume = self.pods.iter().any(|pod| pod.volume.id() == Some(*id));
