@@ -27,7 +27,7 @@ pub(super) struct Row {
 
 impl Row {
     pub(super) fn is_higher_better(&self) -> bool {
-        ["calls/s", "events/s", "puts/s", "events received"]
+        ["calls/s", "events/s", "puts/s", "events received", "survived"]
             .iter()
             .any(|unit| self.source.1.contains(unit))
     }
